@@ -16,14 +16,10 @@ use crate::ids::{GroupId, Sequence};
 use crate::paths;
 use crate::storage::{FileId, Preparation};
 
-/// How much all groups of a store write, in bytes a second, before zeroing, which writes each byte
-/// twice, takes from the disk what they need.
-const BUSY_BYTES_PER_SECOND: u64 = 64 << 20;
-
-/// How large a write is, in bytes, when zeroing its blocks ahead takes the disk about as long as the
-/// file system's journal takes over blocks that were never written: some 100 µs, whatever the size
-/// (LIMITS.md A1).
-const LARGE_WRITE_BYTES: u64 = 128 << 10;
+/// From which size of its writes on a group's files are not zeroed, in bytes. Blocks that were never
+/// written cost a write some 100 µs, whatever its size (LIMITS.md A1); zeros cost by the byte, and
+/// writes wait behind them (`docs/performance.md`, "The disk").
+const LARGE_WRITE_BYTES: u64 = 8 << 10;
 
 /// How many files are made at once when those that are wanted wait for one another, and none is
 /// zeroed.
@@ -53,8 +49,6 @@ pub struct Want {
     /// The mean size of the group's writes into its last file, in bytes; nothing if it has left
     /// none in this life.
     pub write_bytes: Option<u64>,
-    /// How much all groups of the store have written lately, in bytes a second.
-    pub store_rate: u64,
     /// How many other files of the store are being made, or wait to be zeroed.
     pub making: usize,
 }
@@ -104,9 +98,8 @@ pub trait FileSource: std::fmt::Debug {
     fn give_up(&mut self) -> Vec<Spare>;
 }
 
-/// Makes every file anew: zeroed while the one before it is written, or, while the disk is busy,
-/// preallocated for groups whose writes are large, and while many are made at once (DESIGN.md
-/// section 4, Preparation).
+/// Makes every file anew: zeroed while the one before it is written, or preallocated: for groups whose
+/// writes are large, and while many are made at once (DESIGN.md section 4, Preparation).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FreshFiles;
 
@@ -115,9 +108,8 @@ impl FileSource for FreshFiles {
         let large = want
             .write_bytes
             .is_some_and(|bytes| bytes >= LARGE_WRITE_BYTES);
-        let busy = want.store_rate >= BUSY_BYTES_PER_SECOND;
         let many = want.making >= MAKING_MANY;
-        Source::Fresh(if many || (large && busy) {
+        Source::Fresh(if many || large {
             Preparation::Preallocate
         } else {
             Preparation::Zero
@@ -545,20 +537,18 @@ mod tests {
     }
 
     #[test]
-    fn large_writes_to_a_busy_disk_get_preallocated_files() {
-        let source = |write_bytes, store_rate| {
+    fn large_writes_get_preallocated_files() {
+        let source = |write_bytes| {
             FreshFiles.source(&Want {
                 write_bytes,
-                store_rate,
                 ..want(MIB, 0, MIB)
             })
         };
         let zeroed = Source::Fresh(Preparation::Zero);
-        assert_eq!(source(None, 1 << 30), zeroed);
-        assert_eq!(source(Some(4096), 1 << 30), zeroed);
-        assert_eq!(source(Some(1 << 20), 1 << 20), zeroed);
+        assert_eq!(source(None), zeroed);
+        assert_eq!(source(Some(4096)), zeroed);
         let preallocated = Source::Fresh(Preparation::Preallocate);
-        assert_eq!(source(Some(1 << 20), 64 << 20), preallocated);
+        assert_eq!(source(Some(16 << 10)), preallocated);
         let among = |making| {
             FreshFiles.source(&Want {
                 making,
@@ -645,7 +635,6 @@ mod tests {
             least,
             most,
             write_bytes: None,
-            store_rate: 0,
             making: 0,
         }
     }

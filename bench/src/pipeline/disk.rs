@@ -36,13 +36,11 @@ pub(super) fn file_bytes(partitions: u16) -> u64 {
 fn fresh(load: &PipelineLoad) -> Result<Preparation> {
     let size = file_bytes(load.partitions);
     let batch_bytes = u64::try_from(load.batch_bytes)?;
-    let rate = load.rate.map(|rate| u64::from(rate) * batch_bytes);
     let want = Want {
         size,
         least: size,
         most: size,
         write_bytes: Some(batch_bytes),
-        store_rate: rate.unwrap_or(u64::MAX),
         making: usize::from(load.partitions) - 1,
     };
     match FreshFiles.source(&want) {
@@ -356,20 +354,17 @@ mod tests {
 
     #[test]
     fn blocks_are_readied_as_by_a_node() {
-        let of = |batch_bytes, rate, partitions| {
+        let of = |batch_bytes, partitions| {
             let load = PipelineLoad {
                 batch_bytes,
-                rate,
                 partitions,
                 ..PipelineLoad::default()
             };
             fresh(&load).unwrap()
         };
-        assert_eq!(of(4 << 10, Some(1_000), 1), Preparation::Zero);
-        assert_eq!(of(4 << 10, None, 1), Preparation::Zero);
-        assert_eq!(of(1 << 20, Some(10), 1), Preparation::Zero);
-        assert_eq!(of(1 << 20, None, 1), Preparation::Preallocate);
-        assert_eq!(of(64 << 10, None, 1_000), Preparation::Preallocate);
+        assert_eq!(of(4 << 10, 1), Preparation::Zero);
+        assert_eq!(of(1 << 20, 1), Preparation::Preallocate);
+        assert_eq!(of(4 << 10, 1_000), Preparation::Preallocate);
     }
 
     #[test]

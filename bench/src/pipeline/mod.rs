@@ -52,7 +52,7 @@ pub const PARTITIONS_MAX: u16 = 1_000;
 #[serde(rename_all = "snake_case")]
 pub enum Files {
     /// Made as a node makes them that has nothing to recycle, the next one while one is written:
-    /// zeroed, or only allocated where large batches come fast or partitions are many.
+    /// zeroed, or only allocated where batches are large or partitions are many.
     Fresh,
     /// Written in a run that is not counted, and in each again from the first on: as a node's are
     /// that recycles those of a topic which was deleted. They take up to 4 GiB of each process.

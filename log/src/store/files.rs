@@ -116,7 +116,6 @@ impl<S: Storage> Store<S> {
             least: u64::from(first_frame) + room,
             most: segment_bytes,
             write_bytes: state.write_bytes,
-            store_rate,
             making: self.making + self.to_zero.len(),
         });
         let identity = FileIdentity {

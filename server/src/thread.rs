@@ -24,6 +24,7 @@ use highwater_engine::{
 use highwater_log::storage::Storage;
 use highwater_net::kafka::{Admission, QuicListener, TcpAcceptor};
 use highwater_record::Buffer;
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::yield_now;
@@ -220,11 +221,12 @@ impl<S: Storage + 'static> Thread<S> {
     /// Takes turns until the shard is told to end, or cannot go on. `disk` is readable when the
     /// storage has completions.
     pub(crate) async fn drive(self: Rc<Self>, disk: OwnedFd) -> Ended {
+        // Not for writing: an eventfd would tell of that each time it is read.
         #[expect(
             deprecated,
             reason = "it is sound for an OwnedFd, which keeps its number; the other way is unsafe"
         )]
-        let disk = match AsyncFd::new(disk) {
+        let disk = match AsyncFd::with_interest(disk, Interest::READABLE) {
             Ok(disk) => disk,
             Err(error) => return Ended::Failed(format!("cannot watch the disk: {error}")),
         };

@@ -7,6 +7,7 @@ use std::thread;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use highwater_net::peer::Lane;
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 
@@ -113,7 +114,7 @@ impl Node {
             deprecated,
             reason = "it is sound for an OwnedFd, which keeps its number; the other way is unsafe"
         )]
-        let ready = AsyncFd::new(self.disk.event_fd()?)?;
+        let ready = AsyncFd::with_interest(self.disk.event_fd()?, Interest::READABLE)?;
         let mut durable = Vec::new();
         loop {
             while let Some(arrival) = self.hub.try_receive()? {

@@ -110,6 +110,9 @@ impl UringStorage {
     }
 
     fn gather(&mut self) {
+        // What the kernel has deferred signals once more when it is run. Behind the clearing, that
+        // would wake the owner for nothing after each write.
+        self.ring.reap(&mut self.front);
         self.wake.clear();
         while let Some(finished) = self.workers.try_receive() {
             self.front.finish(finished);

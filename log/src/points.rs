@@ -1,5 +1,7 @@
 //! The sparse index of a file: where some of its entries lie.
 
+use std::ops::Range;
+
 use highwater_record::Offset;
 
 use crate::entry::EntryKind;
@@ -130,6 +132,21 @@ impl Points {
     pub(crate) fn for_timestamp(&self, timestamp: i64) -> Option<&Point> {
         self.last_where(|point| point.timestamp < timestamp)
             .or(self.points.first())
+    }
+
+    /// The entry whose frame has the byte at `position`, and where that frame lies, if points stand on
+    /// both sides of it, as around large ones. The file's `last` entry ends at `end`.
+    pub(crate) fn frame_at(
+        &self,
+        position: u64,
+        last: LogIndex,
+        end: u64,
+    ) -> Option<(LogIndex, Range<u64>)> {
+        let count = self.points.partition_point(|it| it.position <= position);
+        let before = self.points[..count].last()?;
+        let behind = self.points.get(count);
+        let (next, end) = behind.map_or((last.next(), end), |it| (it.index, it.position));
+        (before.index.next() == next).then_some((before.index, before.position..end))
     }
 
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<&Point> {

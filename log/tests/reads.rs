@@ -14,7 +14,7 @@ use highwater_log::{
 use highwater_record::Buffer;
 
 /// So large that a read of it takes two steps.
-const LARGE: usize = 200_000;
+const LARGE: usize = 8_500_000;
 
 const OTHER: GroupId = GroupId(8);
 
@@ -32,6 +32,8 @@ struct Slow {
     open: BTreeSet<FileId>,
     /// Of each window of a mapping that was asked for, whether that was beside writes.
     windows_beside_writes: Vec<bool>,
+    /// What direct reads have asked for.
+    read_bytes: usize,
 }
 
 impl Slow {
@@ -44,6 +46,7 @@ impl Slow {
             completed: None,
             open: BTreeSet::new(),
             windows_beside_writes: Vec::new(),
+            read_bytes: 0,
         }
     }
 
@@ -70,6 +73,9 @@ impl Storage for Slow {
         }
         if let Op::Populate { beside_writes, .. } = op {
             self.windows_beside_writes.push(beside_writes);
+        }
+        if let Op::Read { len, .. } = op {
+            self.read_bytes += len;
         }
         match self.passing {
             Some(0) => {
@@ -129,7 +135,7 @@ fn closed_files() -> MemoryDisk {
     let (mut node, _) = open_disk(&disk);
     for group in [GROUP, OTHER] {
         node.create_with(group, small_files());
-        for _ in 0..3 {
+        for _ in 0..2 {
             node.append_sized(group, 1, LARGE);
             node.settle();
         }
@@ -332,4 +338,49 @@ fn mappings_are_read_a_little_at_a_time_while_writes_go_on() {
         node.settle();
     }
     assert_eq!(read(&mut node), [false; 2], "nobody writes any more");
+}
+
+const MIB: usize = 1 << 20;
+
+/// So many entries of this size, none of them in memory.
+fn on_disk(count: usize, size: usize, config: StoreConfig) -> Node<Slow> {
+    let disk = MemoryDisk::new();
+    format(&disk);
+    let config = StoreConfig {
+        tail_cache_bytes: 0,
+        ..config
+    };
+    let mut node = open(&disk, config);
+    node.create(GROUP);
+    node.create(OTHER);
+    for _ in 0..count {
+        node.append_sized(GROUP, 1, size);
+        node.settle();
+    }
+    node
+}
+
+fn read_all(node: &mut Node<Slow>, max_bytes: usize) {
+    let mut next = 1;
+    while next <= node.last(GROUP).index.0 {
+        let entries = node.read(GROUP, next, max_bytes).unwrap();
+        entries.iter().for_each(check_body);
+        next = entries.last().unwrap().id.index.0 + 1;
+    }
+}
+
+#[test]
+fn who_reads_a_log_through_has_the_disk_read_it_once() {
+    for size in [100_000, 700_000, MIB] {
+        let mut node = on_disk(12, size, config());
+        for max_bytes in [1, MIB, 2 * MIB, 8 * MIB] {
+            node.store.storage_mut().read_bytes = 0;
+            read_all(&mut node, max_bytes);
+            let percent = node.store.storage().read_bytes * 100 / (12 * size);
+            assert!(
+                (100..115).contains(&percent),
+                "{percent} % of entries of {size} by {max_bytes}"
+            );
+        }
+    }
 }

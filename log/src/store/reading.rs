@@ -471,8 +471,9 @@ fn new_job(
     goal: Goal,
     position: Option<u64>,
 ) -> ReadJob {
-    let max_bytes = match goal {
-        Goal::Entries { max_bytes, .. } => max_bytes,
+    let position = position.unwrap_or(segment.first_frame);
+    let len = match goal {
+        Goal::Entries { from, max_bytes } => first_len(segment, position, from, max_bytes),
         Goal::Timestamp(_) => READ_BYTES_MIN,
     };
     ReadJob {
@@ -482,12 +483,28 @@ fn new_job(
         sequence: segment.sequence,
         salt: segment.salt,
         cuts: state.cuts,
-        position: position.unwrap_or(segment.first_frame),
+        position,
         bad_at: None,
-        len: max_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX),
+        len,
         file: None,
         source: SourceState::Opening { write: false },
     }
+}
+
+/// How much to read at `position` for about `max_bytes` of entries: no part of a frame, which would be
+/// read again, and nothing behind the last. A guess: where it is too little, the read goes on.
+fn first_len(segment: &Segment, position: u64, from: LogIndex, max_bytes: usize) -> usize {
+    let wanted = u64_of(max_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
+    let near = position.saturating_add(wanted).min(segment.written_end);
+    let end = match segment
+        .points
+        .frame_at(near, segment.last(), segment.written_end)
+    {
+        Some((index, frame)) if index <= from => frame.end,
+        Some((_, frame)) => frame.start,
+        None => near,
+    };
+    to_usize(end.saturating_sub(position)).clamp(HEADER_LEN, READ_BYTES_MAX)
 }
 
 impl ReadJob {

@@ -37,7 +37,8 @@ pub struct StoreConfig {
     /// From how many bytes on the disk takes a body from where it lies in memory, if it can. Smaller ones
     /// are copied, one behind the other: their ends and the zeros before them would be too much of them.
     pub in_place_bytes: usize,
-    /// Whether sealed files are read from mappings; otherwise by direct reads.
+    /// Whether sealed files are read from mappings; otherwise by direct reads. While writes go on, the first
+    /// reader of a file of 16 MiB or more reads directly either way.
     pub map_sealed: bool,
     /// Mappings and open sealed files kept at most, each.
     pub open_files_max: usize,

@@ -712,6 +712,7 @@ impl Group {
             mapping: None,
             mapped: Vec::new(),
             last_read: 0,
+            read_end: 0,
             snapshot_at: None,
             announced: false,
             sums: None,

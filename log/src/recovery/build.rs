@@ -206,6 +206,7 @@ fn take_file(group: &mut Group, file: &FileImage, first: LogIndex, last: LogInde
         mapping: None,
         mapped: Vec::new(),
         last_read: 0,
+        read_end: 0,
         snapshot_at: file.snapshot().map(|snapshot| snapshot.at),
         announced: false,
         sums: None,

@@ -30,6 +30,10 @@ const READ_BYTES_MAX: usize = 8 << 20;
 /// For how long after a write another one is expected, so that reads leave it room on the disk.
 pub(super) const WRITES_GO_ON: Duration = Duration::from_secs(1);
 
+/// From which size on a sealed file is [passed through](ReadJob::passes_through), in bytes. A smaller one
+/// is not worth a descriptor beside its mapping.
+const LARGE_FILE_BYTES: u64 = 16 << 20;
+
 /// A read that is under way.
 #[derive(Debug)]
 pub(super) struct ReadJob {
@@ -153,12 +157,15 @@ impl<S: Storage> Store<S> {
         self.read_clock += 1;
         let clock = self.read_clock;
         let map_sealed = self.config.map_sealed;
+        let beside_writes = self.writes_go_on();
         let group = job.group;
         let segment = self
             .segment_of_job(&job)
             .expect("the read begins in this file");
         segment.last_read = clock;
-        let mapped = map_sealed && segment.state == SegmentState::Sealed;
+        let mapped = map_sealed
+            && segment.state == SegmentState::Sealed
+            && !(beside_writes && job.passes_through(segment));
         let (mapping, file) = (segment.mapping.clone(), segment.file);
         // Whoever seals it later writes by the same id.
         let write = !segment.protected;
@@ -182,6 +189,10 @@ impl<S: Storage> Store<S> {
         self.submit(Action::Read(id), op);
     }
 
+    fn writes_go_on(&self) -> bool {
+        self.wrote_at.is_some_and(|at| self.now < at + WRITES_GO_ON)
+    }
+
     fn segment_of_job(&mut self, job: &ReadJob) -> Option<&mut Segment> {
         let state = self.groups.get_mut(&job.group)?;
         state.segment_mut(job.sequence)
@@ -196,7 +207,7 @@ impl<S: Storage> Store<S> {
             mapping,
             offset,
             len: end - offset,
-            beside_writes: (self.wrote_at).is_some_and(|at| self.now < at + WRITES_GO_ON),
+            beside_writes: self.writes_go_on(),
         }
     }
 
@@ -293,6 +304,9 @@ impl<S: Storage> Store<S> {
         let bad_at = walk.bad_at.unwrap_or(position);
         match parsed {
             Walked::Entries(entries) => {
+                if let Some(segment) = self.segment_of_job(job) {
+                    segment.read_end = segment.read_end.max(position);
+                }
                 self.count_read(job, &entries);
                 Parsed::Done(Ok(Found::Entries(entries)))
             }
@@ -508,6 +522,14 @@ fn first_len(segment: &Segment, position: u64, from: LogIndex, max_bytes: usize)
 }
 
 impl ReadJob {
+    /// Whether it is the first to come this far in a large file. What was written directly is not in the
+    /// page cache, and to bring it there takes processor and disk twice the time of a direct read. While
+    /// writes need both, that is left to whoever shows that it is wanted again.
+    fn passes_through(&self, segment: &Segment) -> bool {
+        segment.written_end >= LARGE_FILE_BYTES
+            && self.position + u64_of(self.len) > segment.read_end
+    }
+
     fn opens_for_writing(&self) -> bool {
         matches!(self.source, SourceState::Opening { write: true })
     }

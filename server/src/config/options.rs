@@ -49,7 +49,8 @@ pub const OPTIONS: &[OptionDoc] = &[
     },
     OptionDoc {
         key: "node.map_sealed",
-        text: "Read sealed files through read-only mappings; else with `pread`.",
+        text: "Read sealed files through read-only mappings; else with `pread`. While the node \
+               writes, the first reader of a large file bypasses the page cache either way.",
     },
     OptionDoc {
         key: "node.recycle_bytes",

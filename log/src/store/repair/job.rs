@@ -256,6 +256,7 @@ impl RepairJob {
             mapping: None,
             mapped: Vec::new(),
             last_read: 0,
+            read_end: 0,
             snapshot_at: None,
             announced: false,
             sums: None,

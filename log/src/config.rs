@@ -40,6 +40,9 @@ pub struct StoreConfig {
     /// Whether sealed files are read from mappings; otherwise by direct reads. While writes go on, the first
     /// reader of a file of 16 MiB or more reads directly either way.
     pub map_sealed: bool,
+    /// How much may be [read in turn](crate::Store::read_in_turn) in a second however long writes queue,
+    /// in bytes, beside four times what is written.
+    pub replay_bytes_per_second: u64,
     /// Mappings and open sealed files kept at most, each.
     pub open_files_max: usize,
     /// How soon the synced position of a group that fell idle is pushed to the journal. Pushes are half of
@@ -64,6 +67,7 @@ impl Default for StoreConfig {
             tail_cache_bytes: 64 << 20,
             in_place_bytes: 64 << 10,
             map_sealed: false,
+            replay_bytes_per_second: 128 << 20,
             open_files_max: 4_096,
             idle_push: Duration::from_millis(50),
             recycle_bytes: 0,

@@ -151,6 +151,8 @@ pub struct Counters {
     pub mapped_bytes: u64,
     /// Bytes of bodies served by direct reads.
     pub direct_bytes: u64,
+    /// Reads of files that had to take turns, since writes were queueing.
+    pub spaced_reads: u64,
     /// Files begun.
     pub files_begun: u64,
     /// How often a group had something to write and no file to write it to yet.

@@ -5,6 +5,7 @@ mod append;
 mod files;
 mod lookup;
 mod open;
+mod pace;
 mod readers;
 mod reading;
 mod repair;
@@ -33,6 +34,7 @@ use crate::prepare::{FileSource, Rate};
 use crate::recovery::build::RecoveredGroup;
 use crate::recovery::driver::Owner;
 use crate::storage::{Completion, FileId, Op, Output, Storage, StorageError, Token};
+use pace::{Spaced, WriteTimes};
 use readers::Readers;
 use reading::ReadJob;
 use repair::RepairJob;
@@ -87,6 +89,7 @@ pub struct Store<S> {
     next_token: u64,
     jobs: BTreeMap<u64, ReadJob>,
     next_job: u64,
+    spaced: Spaced<ReadJob>,
     /// Which files are being read: they are closed when the last read of them has ended.
     readers: Readers,
     seals: BTreeMap<GroupId, SealJob>,
@@ -101,6 +104,7 @@ pub struct Store<S> {
     room: Room,
     writes_in_flight: u64,
     write_rate: Rate,
+    write_times: WriteTimes,
     /// When a write of a group was last begun.
     wrote_at: Option<Duration>,
     /// Groups whose next file is being made.
@@ -184,8 +188,8 @@ struct SharedSync {
 /// What an operation that was submitted was for.
 #[derive(Debug)]
 enum Action {
-    /// A group's write.
-    Write(GroupId),
+    /// A group's write, and when it was begun.
+    Write(GroupId, Duration),
     /// A copy of a journal unit.
     Journal(usize),
     /// A step in the making of a group's next file.
@@ -431,6 +435,7 @@ impl<S: Storage> Store<S> {
             self.drive(group);
         }
         self.write_journal();
+        self.start_due_reads();
         self.storage.flush();
     }
 
@@ -462,9 +467,9 @@ impl<S: Storage> Store<S> {
             .map(|&(at, _)| at.max(self.idle_push_from));
         let waiting = self.waiting.iter().map(|&(at, _)| at).min();
         let refused = self.refused.iter().map(|&(at, _)| at).min();
-        let repair = self.repair_deadline();
+        let (repair, read) = (self.repair_deadline(), self.read_deadline());
         let (scrub, unlink) = (self.scrub_deadline(), self.unlinks.deadline());
-        let due = [idle, waiting, refused, repair, scrub, unlink];
+        let due = [idle, waiting, refused, repair, read, scrub, unlink];
         due.into_iter().flatten().min()
     }
 
@@ -562,7 +567,7 @@ impl<S: Storage> Store<S> {
 
     fn complete(&mut self, action: Action, result: Result<Output, StorageError>) {
         match action {
-            Action::Write(group) => self.write_completed(group, result),
+            Action::Write(group, begun) => self.write_completed(group, begun, result),
             Action::Journal(copy) => self.journal_completed(copy, result),
             Action::Prepare(group, step) => self.prepare_completed(group, step, result),
             Action::Zero(group) => self.zero_completed(group, result),

@@ -178,7 +178,7 @@ fn seal_all(node: &mut Node<Slow>) {
         } = event
         {
             let snapshot = Snapshot {
-                at: LogIndex(1),
+                at: node.last(group).index,
                 state: Buffer::from(b"state".to_vec()),
             };
             node.store.seal(group, sequence, snapshot).unwrap();
@@ -404,5 +404,55 @@ fn beside_writes_a_large_file_is_mapped_for_its_second_reader() {
             node.store.counters().mapped_bytes > 0
         };
         assert_eq!([is_mapped(), is_mapped()], [first_is_mapped, true]);
+    }
+}
+
+/// Two reads in turn behind a write that has taken long: the first is done, the second waits.
+fn behind_a_slow_write() -> Node<Slow> {
+    // Three files, since retention keeps the last one that is sealed.
+    let mut node = on_disk(48, MIB, config());
+    seal_all(&mut node);
+    node.append_sized(OTHER, 1, 100);
+    node.settle();
+    node.append_sized(OTHER, 1, 100);
+    node.store.flush(node.now);
+    node.now += Duration::from_millis(500);
+    node.settle();
+    for ticket in [101, 102] {
+        let read = node
+            .store
+            .read_in_turn(GROUP, LogIndex(1), 4 * MIB, Ticket(ticket));
+        assert!(matches!(read, Ok(Read::Pending)));
+    }
+    node.settle();
+    assert_eq!(take_read(&mut node, 101).unwrap().len(), 1, "a piece");
+    let is_read = |event: &Event| matches!(event, Event::ReadDone { .. });
+    assert!(!node.events.iter().any(is_read));
+    node
+}
+
+#[test]
+fn consumers_give_way_to_writes_that_queue_and_followers_do_not() {
+    let mut node = behind_a_slow_write();
+    read_all(&mut node, MIB);
+    let due = node.store.next_deadline().unwrap();
+    assert!(due <= node.now + Duration::from_millis(8), "128 MiB/s");
+    node.now = due;
+    node.settle();
+    check_read(&mut node, 102);
+}
+
+#[test]
+fn a_read_whose_file_goes_before_its_turn_is_told_so() {
+    for is_dropped in [true, false] {
+        let mut node = behind_a_slow_write();
+        if is_dropped {
+            node.store.drop_group(GROUP).unwrap();
+        } else {
+            let end = node.store.end(GROUP).unwrap().offset;
+            node.store.set_log_start(GROUP, end).unwrap();
+        }
+        node.idle();
+        assert!(matches!(take_read(&mut node, 102), Err(ReadError::Cut)));
     }
 }

@@ -129,6 +129,8 @@ node_counters! {
     counter mapped_bytes;
     /// Bytes of entries served by direct reads.
     counter direct_bytes;
+    /// Consumers' reads of files that had to take turns, since writes were queueing.
+    counter spaced_reads;
     /// Log files begun.
     counter files_begun;
     /// How often a group had something to write and no log file to write it to yet.
@@ -331,6 +333,7 @@ impl NodeCounters {
         self.cache_bytes += log.cache_bytes;
         self.mapped_bytes += log.mapped_bytes;
         self.direct_bytes += log.direct_bytes;
+        self.spaced_reads += log.spaced_reads;
         self.files_begun += log.files_begun;
         self.file_waits += log.file_waits;
         self.file_wait_micros += u64::try_from(log.file_wait.as_micros()).unwrap_or(u64::MAX);

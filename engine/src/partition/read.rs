@@ -197,7 +197,10 @@ impl Partition {
             let ticket = self.new_ticket();
             let room = gather.fetch.max_bytes.saturating_sub(gather.bytes);
             let room = room.clamp(1, left.min(FETCH_STEP_BYTES_MAX));
-            match env.store.read(self.group, gather.from, room, ticket) {
+            match env
+                .store
+                .read_in_turn(self.group, gather.from, room, ticket)
+            {
                 Ok(Read::Ready(entries)) => {
                     if self.gathered(&mut gather, entries) {
                         return self.fetch_done(env.effects, gather);

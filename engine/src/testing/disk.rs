@@ -161,6 +161,7 @@ impl Disk {
                 map_sealed: self.rng.bool(),
                 recycle_bytes: self.rng.u64(0..1_000_000),
                 reserve_bytes: 0,
+                replay_bytes_per_second: 1 << 20,
                 scrub_bytes_per_second: 1 << 20,
                 scrub_interval: Duration::from_secs(30),
                 ..StoreConfig::default()

@@ -136,6 +136,7 @@ pub const REACHABLE: &[&str] = &[
     "a power cut hits a follower",
     "a power cut hits a leader",
     "a quorum is down",
+    "a read gives way to writes",
     "a read is served from a mapping",
     "a read is served from memory",
     "a read is served from the disk",

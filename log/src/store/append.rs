@@ -96,7 +96,7 @@ impl<S: Storage> Store<S> {
         let most = &mut self.counters.writes_in_flight_max;
         *most = (*most).max(self.writes_in_flight);
         let op = state.submit(gathered, &copied, &in_place, head, align).op();
-        self.submit(Action::Write(group), op);
+        self.submit(Action::Write(group, self.now), op);
     }
 
     /// Memory for a write. What waits to be written is freed by nothing but its write, so the cache
@@ -125,11 +125,17 @@ impl<S: Storage> Store<S> {
         write.again = false;
         let op = write.op();
         self.writes_in_flight += 1;
-        self.submit(Action::Write(group), op);
+        self.submit(Action::Write(group, self.now), op);
     }
 
-    pub(super) fn write_completed(&mut self, group: GroupId, result: Result<Output, StorageError>) {
+    pub(super) fn write_completed(
+        &mut self,
+        group: GroupId,
+        begun: Duration,
+        result: Result<Output, StorageError>,
+    ) {
         self.writes_in_flight -= 1;
+        self.write_times.add(self.now, self.now - begun);
         self.dirty.insert(group);
         match result {
             Ok(_) => self.write_is_durable(group),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_record::BufferPool;
 use rustc_hash::FxHashMap;
 
+use super::pace::{Spaced, WriteTimes};
 use super::readers::Readers;
 use super::scrub::Scrub;
 use super::tail::Tail;
@@ -104,6 +105,7 @@ impl<S: Storage> Store<S> {
             next_token: 0,
             jobs: BTreeMap::new(),
             next_job: 0,
+            spaced: Spaced::new(),
             readers: Readers::default(),
             seals: BTreeMap::new(),
             repair: None,
@@ -113,6 +115,7 @@ impl<S: Storage> Store<S> {
             room: Room::default(),
             writes_in_flight: 0,
             write_rate: Rate::default(),
+            write_times: WriteTimes::default(),
             wrote_at: None,
             making: 0,
             to_zero: VecDeque::new(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use highwater_record::{Buffer, Offset};
 
+use super::pace::PIECE_BYTES;
 use super::{Action, Store};
 use crate::alarm::{Alarm, Damage};
 use crate::entry::{Entry, EntryKind};
@@ -56,6 +57,13 @@ pub(super) struct ReadJob {
     source: SourceState,
 }
 
+/// When a read of a file begins.
+#[derive(Debug, Clone, Copy)]
+enum Begin {
+    AtOnce,
+    InTurn,
+}
+
 /// What a read looks for.
 #[derive(Debug, Clone, Copy)]
 enum Goal {
@@ -97,6 +105,35 @@ impl<S: Storage> Store<S> {
         max_bytes: usize,
         ticket: Ticket,
     ) -> Result<Read, ReadError> {
+        self.read_entries(group, from, max_bytes, ticket, Begin::AtOnce)
+    }
+
+    /// As [`read`](Store::read), for those whom no write waits for. While writes queue, what lies in files
+    /// comes in smaller pieces and later, down to
+    /// [`replay_bytes_per_second`](crate::StoreConfig::replay_bytes_per_second): time has to pass, as
+    /// [`next_deadline`](Store::next_deadline) says.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError`].
+    pub fn read_in_turn(
+        &mut self,
+        group: GroupId,
+        from: LogIndex,
+        max_bytes: usize,
+        ticket: Ticket,
+    ) -> Result<Read, ReadError> {
+        self.read_entries(group, from, max_bytes, ticket, Begin::InTurn)
+    }
+
+    fn read_entries(
+        &mut self,
+        group: GroupId,
+        from: LogIndex,
+        max_bytes: usize,
+        ticket: Ticket,
+        begin: Begin,
+    ) -> Result<Read, ReadError> {
         if self.failed {
             return Err(ReadError::Failed);
         }
@@ -110,18 +147,63 @@ impl<S: Storage> Store<S> {
             self.counters.cache_bytes += u64_of(bytes);
             return Ok(Read::Ready(entries));
         }
+        let state = &self.groups[&group];
         let Some(segment) = state.segment_of(from) else {
             return Err(ReadError::Damaged {
                 index: from,
                 reason: "no file holds it".to_owned(),
             });
         };
+        let waits = matches!(begin, Begin::InTurn) && !self.read_spacing().is_zero();
+        let max_bytes = if waits {
+            max_bytes.min(PIECE_BYTES)
+        } else {
+            max_bytes
+        };
         let goal = Goal::Entries { from, max_bytes };
         let position = segment.points.for_index(from).map(|point| point.position);
         let job = new_job(state, segment, ticket, goal, position);
         self.counters.cache_misses += 1;
-        self.start_read(job);
+        if waits {
+            self.counters.spaced_reads += 1;
+            let bytes = job.len;
+            self.spaced.push(job, bytes);
+        } else {
+            self.start_read(job);
+        }
         Ok(Read::Pending)
+    }
+
+    fn read_spacing(&self) -> Duration {
+        if !self.writes_go_on() {
+            return Duration::ZERO;
+        }
+        let least = self.config.replay_bytes_per_second;
+        self.write_times
+            .spacing(least, self.write_rate.at(self.now))
+    }
+
+    /// When the next read that waits for its turn is due.
+    pub(super) fn read_deadline(&self) -> Option<Duration> {
+        (!self.spaced.is_empty()).then(|| self.spaced.free_at(self.read_spacing()))
+    }
+
+    /// Begins the reads whose turn has come. They have kept no file from going meanwhile.
+    pub(super) fn start_due_reads(&mut self) {
+        while !self.spaced.is_empty()
+            && let Some(job) = self.spaced.pop(self.now, self.read_spacing())
+        {
+            if self.is_cut(&job) || self.segment_of_job(&job).is_none() {
+                self.finish_read(&job, Err(ReadError::Cut));
+            } else {
+                self.start_read(job);
+            }
+        }
+    }
+
+    fn is_cut(&self, job: &ReadJob) -> bool {
+        let state = self.groups.get(&job.group);
+        state.is_none_or(|state| state.dropping || state.cuts != job.cuts)
     }
 
     pub(super) fn search_timestamp(
@@ -228,10 +310,7 @@ impl<S: Storage> Store<S> {
             .jobs
             .remove(&id)
             .expect("a read is known while it is under way");
-        let is_gone = self
-            .groups
-            .get(&job.group)
-            .is_none_or(|state| state.dropping || state.cuts != job.cuts);
+        let is_gone = self.is_cut(&job);
         let output = match result {
             Ok(output) => output,
             Err(StorageError::ReadOnly { path }) if job.opens_for_writing() => {

@@ -54,6 +54,8 @@ pub struct NodeSection {
     pub storage: StorageChoice,
     /// Read sealed files through mappings rather than with `pread`.
     pub map_sealed: bool,
+    /// How much consumers may read of files in a second however long writes queue, in bytes a shard.
+    pub replay_bytes_per_second: u64,
     /// How much of files that nobody needs is kept to be recycled, in bytes, over all shards.
     pub recycle_bytes: u64,
     /// How much of sealed files is read again in a second, over all shards; 0: nothing.
@@ -186,6 +188,7 @@ impl Default for NodeSection {
             shards: 0,
             storage: StorageChoice::Auto,
             map_sealed: true,
+            replay_bytes_per_second: 128 << 20,
             recycle_bytes: 2 << 30,
             scrub_bytes_per_second: 4 << 20,
             scrub_interval_s: 24 * 3_600,

@@ -53,6 +53,12 @@ pub const OPTIONS: &[OptionDoc] = &[
                writes, the first reader of a large file bypasses the page cache either way.",
     },
     OptionDoc {
+        key: "node.replay_bytes_per_second",
+        text: "Consumers that read from files are slowed down while writes queue, but not below so \
+               many bytes a second and shard, plus four times what it writes. Less favours \
+               producers' latency; more than the disk can read turns it off.",
+    },
+    OptionDoc {
         key: "node.recycle_bytes",
         text: "Bytes of log files that retention has let go of which are kept, all shards \
                together, to become new ones: writing into them is cheaper than into new blocks. \

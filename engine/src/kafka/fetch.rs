@@ -4,6 +4,10 @@
 //! response's limit: a wave asks for the partitions next in order as long as their limits fit
 //! into what is left. When everything is read and it is too little, every partition is watched,
 //! and one that moves is read again.
+//!
+//! The first batch of the first partition that has any goes through whatever its size (KIP-74), or a
+//! consumer would never get past a large one. Which partition that is shows when all have answered: if
+//! it has brought nothing, it is asked once more. To let each bring one would read them all for nothing.
 
 use std::time::Duration;
 
@@ -36,6 +40,8 @@ pub(crate) struct FetchHandler {
     bytes: usize,
     /// Bytes that the reads under way may bring.
     promised: usize,
+    /// Bytes of the largest batch that was brought.
+    batch_bytes: usize,
     /// Reads under way.
     reading: usize,
     /// The first part that was never read.
@@ -48,6 +54,8 @@ struct Part {
     index: i32,
     max_bytes: usize,
     current_leader_epoch: Option<LeaderEpoch>,
+    /// Whether its last read was for a batch of any size.
+    must_progress: bool,
     state: State,
 }
 
@@ -87,6 +95,7 @@ impl Part {
             index: request.index,
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0),
             current_leader_epoch: LeaderEpoch::from_wire(request.current_leader_epoch),
+            must_progress: false,
             state,
         }
     }
@@ -97,6 +106,16 @@ impl Part {
                 fetched.spans.iter().map(|span| span.len()).sum()
             }
             State::Unread(_) | State::Reading(..) | State::Failed(_) => 0,
+        }
+    }
+
+    /// Whether it was read, and there are records behind its offset, brought or not.
+    fn has_records(&self) -> bool {
+        match &self.state {
+            State::Read(place, fetched) | State::Watched(place, fetched) => {
+                place.offset < fetched.high_watermark
+            }
+            State::Unread(_) | State::Reading(..) | State::Failed(_) => false,
         }
     }
 
@@ -131,6 +150,7 @@ impl FetchHandler {
             deadline: Duration::ZERO,
             bytes: 0,
             promised: 0,
+            batch_bytes: 0,
             reading: 0,
             next: 0,
         }
@@ -170,6 +190,11 @@ impl FetchHandler {
             self.read(self.next, cx);
             self.next += 1;
         }
+        if self.reading == 0
+            && let Some(at) = self.passed_over()
+        {
+            self.ask(at, true, cx);
+        }
         if self.reading > 0 {
             return Step::Wait(None);
         }
@@ -186,31 +211,51 @@ impl FetchHandler {
     }
 
     fn may_read_more(&self) -> bool {
-        // Once the response is full, what is left is asked for its offsets only.
-        let full = self.bytes >= self.bytes_max;
-        full || self.reading == 0 || self.bytes + self.promised < self.bytes_max
+        let wanted = self.bytes + self.promised + self.parts[self.next].max_bytes;
+        self.is_full() || self.reading == 0 || wanted <= self.bytes_max
+    }
+
+    /// Whether it is enough, and another batch like those that came would not fit. Parts that are left
+    /// are asked for their offsets only: each would have one read from the disk to find that out.
+    fn is_full(&self) -> bool {
+        self.bytes >= self.bytes_min && self.bytes + self.batch_bytes.max(1) > self.bytes_max
+    }
+
+    /// The first part with records, if it has brought none for want of room.
+    fn passed_over(&self) -> Option<usize> {
+        let at = self.parts.iter().position(Part::has_records)?;
+        let part = &self.parts[at];
+        let is_read = matches!(part.state, State::Read(..));
+        (is_read && !part.must_progress && part.bytes() == 0).then_some(at)
     }
 
     /// Reads a part, anew if it was read before.
     fn read(&mut self, at: usize, cx: &mut Context<'_>) {
+        let is_alone = self.reading == 0 && self.bytes == self.parts[at].bytes();
+        self.ask(at, is_alone, cx);
+    }
+
+    fn ask(&mut self, at: usize, must_progress: bool, cx: &mut Context<'_>) {
+        self.bytes -= self.parts[at].bytes();
+        let room = match self.is_full() {
+            true => 0,
+            false => self.bytes_max.saturating_sub(self.bytes + self.promised),
+        };
         let part = &mut self.parts[at];
-        self.bytes -= part.bytes();
         let (State::Unread(place) | State::Read(place, _) | State::Watched(place, _)) = part.state
         else {
             return;
         };
-        let room = self.bytes_max.saturating_sub(self.bytes + self.promised);
         let max_bytes = part.max_bytes.min(room);
         let op = Op::Fetch(Fetch {
             offset: place.offset,
             max_bytes,
-            // The first batch goes through whatever its size (KIP-74), or a consumer would never
-            // get past a large one. Which part has the first shows when all have come.
-            must_progress: self.bytes == 0,
+            must_progress,
             current_leader_epoch: part.current_leader_epoch,
             from: ReadFrom::Leader,
         });
         part.state = State::Reading(place, max_bytes);
+        part.must_progress = must_progress;
         self.promised += max_bytes;
         self.reading += 1;
         cx.ask(at, place.group, op);
@@ -225,13 +270,9 @@ impl FetchHandler {
         self.reading -= 1;
         self.promised -= promised;
         part.state = match result {
-            Ok(mut fetched) => {
-                let room = self.bytes_max.saturating_sub(self.bytes);
-                let first = match self.bytes {
-                    0 => fetched.spans.first().map_or(0, |span| span.len()),
-                    _ => 0,
-                };
-                fit(&mut fetched.spans, room.min(part.max_bytes).max(first));
+            Ok(fetched) => {
+                let lens = fetched.spans.iter().map(|span| span.len());
+                self.batch_bytes = lens.fold(self.batch_bytes, usize::max);
                 State::Read(place, fetched)
             }
             Err(error) => State::Failed(code_of_fetch(&error)),
@@ -255,7 +296,22 @@ impl FetchHandler {
         }
     }
 
+    /// Drops what a large first batch has left no room for.
+    fn trim(&mut self) {
+        let mut bytes = 0;
+        for part in &mut self.parts {
+            if let State::Read(_, fetched) | State::Watched(_, fetched) = &mut part.state {
+                let room = self.bytes_max.saturating_sub(bytes).min(part.max_bytes);
+                let first = fetched.spans.first().filter(|_| bytes == 0);
+                let room = first.map_or(room, |first| room.max(first.len()));
+                fit(&mut fetched.spans, room);
+            }
+            bytes += part.bytes();
+        }
+    }
+
     fn finish(&mut self) -> Step {
+        self.trim();
         let mut parts = std::mem::take(&mut self.parts).into_iter();
         let topics = self.request.topics.iter().map(|topic| FetchTopicResponse {
             name: topic.name.clone(),

@@ -23,6 +23,8 @@ use crate::ops::{
 };
 use crate::service::{Service, ServiceAddress, ServiceOutput};
 
+mod limits;
+
 const CONN: ConnId = ConnId(1);
 const WALL_MS: i64 = 1_700_000_000_000;
 

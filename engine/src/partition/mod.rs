@@ -135,6 +135,9 @@ pub(crate) struct Partition {
     bases: BTreeMap<LogIndex, log::Base>,
     reads: BTreeMap<u64, PendingRead>,
     next_read: u64,
+    /// The offset at which a fetch last found a batch too large for it, and that batch's bytes: its
+    /// consumer asks again and again until it is this partition's turn. Boxed, as most have none.
+    too_large: Option<Box<(Offset, usize)>>,
     senders: BTreeMap<(NodeId, Lane), SendQueue>,
     /// What was read for a follower far behind, until consensus has said what of it to send.
     chunks: BTreeMap<NodeId, Vec<log::Entry>>,
@@ -178,6 +181,7 @@ impl Partition {
             bases: BTreeMap::new(),
             reads: BTreeMap::new(),
             next_read: 0,
+            too_large: None,
             senders: BTreeMap::new(),
             chunks: BTreeMap::new(),
             admitted_end: None,

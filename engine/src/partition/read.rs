@@ -4,7 +4,7 @@
 use highwater_consensus::{Lane, LogIndex, NodeId, Session};
 use highwater_log::storage::Storage;
 use highwater_log::{self as log, Entry, EntryKind, Lookup, Read, ReadError, TimestampOffset};
-use highwater_record::{Buffer, BufferPool, Charge, Offset};
+use highwater_record::{BATCH_HEADER_BYTES, Buffer, BufferPool, Charge, Offset};
 
 use super::waiting::ReadPoint;
 use super::{Effects, Env, Origin, Partition};
@@ -99,7 +99,7 @@ fn left_for_clients(pool: &BufferPool) -> usize {
 enum Start {
     /// At this entry.
     At(log::LogIndex),
-    /// There is nothing to read yet.
+    /// There is nothing to read yet, or nothing that would fit.
     Nothing,
     /// Beyond the log's end, if this replica really leads.
     Beyond,
@@ -148,10 +148,21 @@ impl Partition {
         if fetch.offset >= self.visible_end() {
             return Ok(Start::Nothing);
         }
+        if !fetch.must_progress && fetch.max_bytes < self.batch_bytes_min(fetch.offset) {
+            return Ok(Start::Nothing);
+        }
         let index = env.store.index_of_offset(self.group, fetch.offset);
         index
             .map(Start::At)
             .map_err(|error| self.read_failed(error))
+    }
+
+    /// How large the batch at an offset is at least, as far as is known without reading it.
+    fn batch_bytes_min(&self, offset: Offset) -> usize {
+        match self.too_large.as_deref() {
+            Some(&(at, bytes)) if at == offset => bytes,
+            _ => BATCH_HEADER_BYTES,
+        }
     }
 
     /// The offset below which consumers see records.
@@ -219,7 +230,7 @@ impl Partition {
     }
 
     /// Takes what was read. Whether the fetch has all that it may have.
-    fn gathered(&self, gather: &mut Gather, entries: Vec<Entry>) -> bool {
+    fn gathered(&mut self, gather: &mut Gather, entries: Vec<Entry>) -> bool {
         let commit = positions::index_to_log(self.raft.commit_index());
         let high_watermark = self.visible_end();
         let Gather { fetch, .. } = *gather;
@@ -236,6 +247,7 @@ impl Partition {
             }
             let must_have = gather.spans.is_empty() && fetch.must_progress;
             if gather.bytes + entry.body.len() > fetch.max_bytes && !must_have {
+                self.too_large = Some(Box::new((gather.next_offset, entry.body.len())));
                 return true;
             }
             last = entry.body.len();

@@ -20,10 +20,19 @@ fn on_disk() -> (Cluster, usize) {
 }
 
 fn fetched(cluster: &mut Cluster, offset: u64, max_bytes: usize) -> Fetched {
+    fetched_by(cluster, offset, max_bytes, true)
+}
+
+fn fetched_by(
+    cluster: &mut Cluster,
+    offset: u64,
+    max_bytes: usize,
+    must_progress: bool,
+) -> Fetched {
     let fetch = Op::Fetch(Fetch {
         offset: Offset(offset),
         max_bytes,
-        must_progress: true,
+        must_progress,
         current_leader_epoch: None,
         from: ReadFrom::Leader,
     });
@@ -43,6 +52,25 @@ fn what_would_likely_not_fit_is_not_read() {
         assert!(after.direct_bytes > before.direct_bytes, "it lies on disk");
         assert_eq!(after.cache_misses - before.cache_misses, 1, "{max_bytes}");
     }
+}
+
+#[test]
+fn what_is_known_not_to_fit_is_not_read() {
+    let (mut cluster, size) = on_disk();
+    let mut batches_and_reads = |max_bytes| {
+        let before = cluster.report(1).log.cache_misses;
+        let fetched = fetched_by(&mut cluster, 0, max_bytes, false);
+        assert_eq!(fetched.high_watermark, Offset(8));
+        (
+            fetched.spans.len(),
+            cluster.report(1).log.cache_misses > before,
+        )
+    };
+    assert_eq!(batches_and_reads(0), (0, false));
+    assert_eq!(batches_and_reads(size - 1), (0, true));
+    assert_eq!(batches_and_reads(size - 1), (0, false));
+    assert_eq!(batches_and_reads(size), (1, true));
+    assert_eq!(fetched(&mut cluster, 0, size - 1).spans.len(), 1);
 }
 
 /// The way to the wanted batch leads past others, which are nothing that the fetch could have.

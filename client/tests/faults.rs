@@ -894,3 +894,19 @@ async fn a_consumer_of_many_partitions_reads_each_to_its_end() {
     read.sort_unstable();
     assert!(read.into_iter().eq(0..u64::from(RECORDS)));
 }
+
+#[tokio::test]
+async fn partitions_take_turns_where_a_response_has_no_room_for_all() {
+    let cluster = Cluster::start(1, &[("t", 4)], 0).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().batch_bytes(1).build();
+    send_numbers(&producer, 4, 0..40).await;
+    producer.flush().await;
+    let mut consumer = client.consumer().request_bytes_max(1).build();
+    consumer
+        .assign_topic(&topic(), StartAt::Earliest)
+        .await
+        .unwrap();
+    let offsets = consumer.take(8).map(|record| record.unwrap().offset.0);
+    assert_eq!(offsets.collect::<Vec<_>>().await, [0, 0, 0, 0, 1, 1, 1, 1]);
+}

@@ -73,6 +73,8 @@ struct Assigned {
     asked: bool,
     /// The number of the fetch that asked last.
     fetched_from: Option<u64>,
+    /// The number of the fetch that brought records last.
+    served_by: Option<u64>,
     /// Something failed here: not before this wait is over.
     resting: bool,
     backoff: Backoff,
@@ -161,6 +163,7 @@ impl Assigned {
             high_watermark: None,
             asked: false,
             fetched_from: None,
+            served_by: None,
             resting: false,
             backoff: Backoff::default(),
             error: None,
@@ -388,7 +391,9 @@ impl Fetcher {
         }
     }
 
-    fn fetch(&mut self, broker: i32, asked: Vec<Asked>) {
+    fn fetch(&mut self, broker: i32, mut asked: Vec<Asked>) {
+        // Brokers fill a response in the order of the request: who was served goes to the end (KIP-74).
+        asked.sort_by_cached_key(|asked| self.partitions[&asked.partition].served_by);
         let fetch = self.next_fetch;
         self.next_fetch += 1;
         for asked in &asked {
@@ -656,6 +661,7 @@ impl Fetcher {
         match end_of_whole_batches(&bytes) {
             Some(end) => {
                 assigned.place = Place::At(end.max(asked.offset));
+                assigned.served_by = assigned.fetched_from;
                 assigned.fetched.push_back(Fetched::new(bytes));
             }
             None => {

@@ -616,11 +616,20 @@ impl State {
             return Reaction::Close;
         }
         let mut response = FetchResponse::failed(ErrorCode::None);
+        let mut room = usize::try_from(request.max_bytes).unwrap();
         for topic in &request.topics {
             let mut partitions = Vec::new();
             for asked in &topic.partitions {
                 let read = self.led(broker, &topic.name, asked.index);
                 let read = read.and_then(|log| log.read(asked.fetch_offset, asked.max_bytes));
+                let read = read.map(|(mut records, end)| {
+                    records.retain(|batch| {
+                        let goes = room > 0;
+                        room = room.saturating_sub(batch.len());
+                        goes
+                    });
+                    (records, end)
+                });
                 partitions.push(match read {
                     Ok((records, end)) => FetchPartitionResponse {
                         high_watermark: i64::try_from(end).unwrap(),

@@ -16,6 +16,7 @@ import contextlib
 import dataclasses
 import os
 import pathlib
+import re
 import shutil
 import signal
 import tempfile
@@ -41,13 +42,14 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--runs", type=int, default=5, help="of the reader; the median counts [5]")
     parser.add_argument("--gigabytes", type=float, default=2, help="how far it is behind [2]")
+    parser.add_argument("--partitions", type=int, default=6, help="of the topic that it reads [6]")
     parser.add_argument("--rate", type=int, default=5_000, help="records a second beside it [5000]")
     parser.add_argument("--binary", type=pathlib.Path, default=ROOT / "target/release/highwater")
     parser.add_argument("--dir", type=pathlib.Path, default=tempfile.gettempdir(),
                         help="on the disk to use [the system's temporary folder]")
     options = parser.parse_args(words)
-    if min(options.runs, options.gigabytes, options.rate) <= 0:
-        parser.error("runs, gigabytes and rate are above 0")
+    if min(options.runs, options.gigabytes, options.partitions, options.rate) <= 0:
+        parser.error("runs, gigabytes, partitions and rate are above 0")
     if not os.access(options.binary, os.X_OK):
         parser.error(f"{options.binary} is no program: `cargo build --release` makes it")
     need = max(NODES * options.gigabytes * 1e9 + FILL_S * WRITTEN_MAX, 3 * FULL_LOAD.seconds * WRITTEN_MAX)
@@ -70,12 +72,18 @@ def disk_rate(there: HighwaterSite) -> float:
     return sum(file.stat().st_size for file in sealed) / (time.monotonic() - begun)
 
 
+def read_from_disk(there: HighwaterSite) -> int:
+    """Bytes that the servers have had the disk read (proc_pid_io(5))."""
+    counts = (pathlib.Path(f"/proc/{pid}/io").read_text() for pid in there.servers.pids)
+    return sum(int(re.search(r"^read_bytes: (\d+)", text, re.MULTILINE)[1]) for text in counts)
+
+
 def reader_far_behind(options: argparse.Namespace) -> dict[str, float]:
     """On nodes of its own each time: pages that a server has mapped cannot be dropped."""
     with site(options, NODES) as there, ThreadPoolExecutor() as beside:
-        driver, fill = driver_of(there), Load(RECORD_BYTES, 6, producers=4, warm_up=0, seconds=FILL_S)
-        for topic in ("old", "live"):
-            driver.prepare(topic, fill)
+        driver, fill = driver_of(there), Load(RECORD_BYTES, options.partitions, producers=4, warm_up=0, seconds=FILL_S)
+        driver.prepare("old", fill)
+        driver.prepare("live", dataclasses.replace(fill, partitions=6))
         while metric(there.metrics, "produced_bytes_total") < options.gigabytes * 1e9:
             driver.produce("old", fill)
         drop_from_cache(there.folder)
@@ -84,14 +92,17 @@ def reader_far_behind(options: argparse.Namespace) -> dict[str, float]:
         seconds = options.gigabytes * 1e9 / disk
         live = Load(RECORD_BYTES, 6, 1, seconds / 8, seconds * 3 / 4, options.rate)
         alone = driver.produce("live", dataclasses.replace(live, warm_up=3))
+        before = read_from_disk(there)
         reading = beside.submit(driver.consume, "old")
         harmed = driver.produce("live", live)
         read = reading.result()["bytes_per_second"]
+        for_each = (read_from_disk(there) - before) / reading.result()["bytes"]
         reading = beside.submit(disk_rate, there)
         least = driver.produce("live", live)
         shared = reading.result()
     figures = {"dd alone, MB/s": disk / 1e6, "dd beside the producer, MB/s": shared / 1e6,
-               "reader beside the producer, MB/s": read / 1e6, "reader by dd alone": read / disk}
+               "reader beside the producer, MB/s": read / 1e6, "reader by dd alone": read / disk,
+               "bytes from the disk for each of the reader's": for_each}
     for percentile in ("p50", "p99"):
         for name, report in (("alone", alone), ("beside dd", least), ("beside the reader", harmed)):
             figures[f"producer's {percentile} {name}, ms"] = report[f"{percentile}_us"] / 1e3

@@ -16,9 +16,9 @@ pub(super) struct Arguments {
     /// Records a second.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
-    /// How long a batch waits for more, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 1)]
-    linger_ms: u64,
+    /// How long a batch waits for more, in milliseconds, as in 0.5.
+    #[arg(long, value_name = "MS", default_value_t = 1.0, value_parser = super::milliseconds)]
+    linger_ms: f64,
     #[command(flatten)]
     load: Load,
 }

@@ -20,9 +20,9 @@ pub(super) struct Arguments {
     /// [default: what the client asks for by itself, 2 MiB].
     #[arg(long, value_name = "BYTES")]
     fetch_bytes: Option<usize>,
-    /// How long a batch waits for more, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5)]
-    linger_ms: u64,
+    /// How long a batch waits for more, in milliseconds, as in 0.5.
+    #[arg(long, value_name = "MS", default_value_t = 5.0, value_parser = super::milliseconds)]
+    linger_ms: f64,
     /// Records a second, of all producers together [default: as many as are acknowledged].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,

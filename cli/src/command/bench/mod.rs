@@ -113,9 +113,9 @@ struct ProduceArguments {
     /// How many producers send side by side.
     #[arg(long, value_name = "N", default_value_t = 1)]
     producers: usize,
-    /// How long a batch waits for more, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5)]
-    linger_ms: u64,
+    /// How long a batch waits for more, in milliseconds, as in 0.5.
+    #[arg(long, value_name = "MS", default_value_t = 5.0, value_parser = milliseconds)]
+    linger_ms: f64,
     /// Records a second, of all producers together [default: as many as are acknowledged].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
@@ -186,7 +186,7 @@ impl Load {
     }
 
     /// What so many producers send, at a rate or as fast as it is acknowledged.
-    fn produce(self, producers: usize, linger_ms: u64, rate: Option<u32>) -> ProduceLoad {
+    fn produce(self, producers: usize, linger_ms: f64, rate: Option<u32>) -> ProduceLoad {
         ProduceLoad {
             batching: self.batching(linger_ms),
             content: self.content(),
@@ -208,10 +208,10 @@ impl Load {
         }
     }
 
-    fn batching(&self, linger_ms: u64) -> Batching {
+    fn batching(&self, linger_ms: f64) -> Batching {
         Batching {
             batch_bytes: self.batch_bytes,
-            linger: Duration::from_millis(linger_ms),
+            linger: Duration::from_secs_f64(linger_ms / 1e3),
             memory_bytes: self.memory_bytes,
             compression: self.compression,
             acks: self.acks,
@@ -265,6 +265,12 @@ fn seconds(text: &str) -> Result<f64, String> {
         true => Ok(seconds),
         false => Err("from 0 to a day".to_owned()),
     }
+}
+
+fn milliseconds(text: &str) -> Result<f64, String> {
+    const LONGEST: f64 = 86_400_000.0;
+    let valid = text.parse().ok().filter(|it| (0.0..=LONGEST).contains(it));
+    valid.ok_or_else(|| "write milliseconds from 0 to a day, as in 0.5".to_owned())
 }
 
 impl Arguments {
@@ -486,10 +492,12 @@ mod tests {
     }
 
     #[test]
-    fn seconds_are_finite_and_not_negative() {
+    fn times_are_finite_and_not_negative() {
+        assert_eq!(milliseconds("0.5"), Ok(0.5));
         assert_eq!(seconds("2.5"), Ok(2.5));
         for bad in ["-1", "NaN", "inf", "1e9", "x"] {
             assert!(seconds(bad).is_err(), "{bad}");
+            assert!(milliseconds(bad).is_err(), "{bad}");
         }
     }
 }

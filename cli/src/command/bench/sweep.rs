@@ -29,9 +29,9 @@ pub(super) struct Arguments {
     /// How many producers send side by side.
     #[arg(long, value_name = "N", default_value_t = 1)]
     producers: usize,
-    /// How long a batch waits for more, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 1)]
-    linger_ms: u64,
+    /// How long a batch waits for more, in milliseconds, as in 0.5.
+    #[arg(long, value_name = "MS", default_value_t = 1.0, value_parser = super::milliseconds)]
+    linger_ms: f64,
     /// Write the chart of throughput and latency there, as SVG.
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,

@@ -1,0 +1,178 @@
+//! From bytes of a file to verified entries.
+
+use highwater_record::Buffer;
+
+use super::{to_usize, u64_of};
+use crate::entry::{Entry, EntryKind};
+use crate::event::TimestampOffset;
+use crate::format::frame::{FRAME_ALIGN, FrameHeader, HEADER_LEN, header_with_salt};
+use crate::ids::LogIndex;
+use crate::scan::{checked_body, timestamp_of};
+
+/// Steps from frame to frame through bytes of a file.
+pub(super) struct Walk<'a> {
+    pub(super) bytes: &'a Buffer,
+    pub(super) start: u64,
+    pub(super) salt: u64,
+    /// The last entry that may be given.
+    pub(super) last: LogIndex,
+    /// Where the next frame starts.
+    pub(super) position: u64,
+    /// Where the first header was that does not hold.
+    pub(super) bad_at: Option<u64>,
+}
+
+pub(super) enum Walked {
+    Entries(Vec<Entry>),
+    Timestamp(Option<TimestampOffset>),
+    /// So many bytes from the position on are needed.
+    Needs(usize),
+    /// The frame of this entry, at the position, does not verify.
+    Bad(LogIndex),
+}
+
+impl Walk<'_> {
+    pub(super) fn entries(&mut self, from: LogIndex, max_bytes: usize) -> Walked {
+        let mut entries: Vec<Entry> = Vec::new();
+        let mut bytes = 0usize;
+        let mut next = from;
+        loop {
+            let step = self.step(next, next > from);
+            match step {
+                Step::Skip(len) => self.position += len,
+                Step::Entry(entry, len) => {
+                    bytes = bytes.saturating_add(entry.body.len());
+                    if !entries.is_empty() && bytes > max_bytes {
+                        return Walked::Entries(entries);
+                    }
+                    next = entry.id.index.next();
+                    let is_last = entry.id.index >= self.last;
+                    entries.push(*entry);
+                    self.position += len;
+                    if is_last || bytes >= max_bytes {
+                        return Walked::Entries(entries);
+                    }
+                }
+                // What was found is given; the rest is met by the next read.
+                _ if !entries.is_empty() => return Walked::Entries(entries),
+                Step::Short(len) => return Walked::Needs(len),
+                Step::Bad => return Walked::Bad(next),
+            }
+        }
+    }
+
+    pub(super) fn timestamp(&mut self, timestamp: i64) -> Walked {
+        loop {
+            let Some(header) = self.header() else {
+                return Walked::Needs(HEADER_LEN);
+            };
+            let Some(header) = header else {
+                return Walked::Bad(LogIndex::ZERO);
+            };
+            if header.index > self.last {
+                return Walked::Timestamp(None);
+            }
+            if let Some(kind) = header.kind.entry() {
+                let Some(bytes) = self.behind_header(&header) else {
+                    return Walked::Needs(header.frame_len());
+                };
+                let Some(body) = checked_body(&header, &bytes) else {
+                    return Walked::Bad(header.index);
+                };
+                let found = timestamp_of(kind, body, header.append_time);
+                if kind == EntryKind::Data && found >= timestamp {
+                    return Walked::Timestamp(Some(TimestampOffset {
+                        index: header.index,
+                        offset: header.base_offset,
+                        timestamp: found,
+                    }));
+                }
+            }
+            let is_last = header.index >= self.last && header.kind.entry().is_some();
+            self.position += u64_of(header.frame_len());
+            if is_last {
+                return Walked::Timestamp(None);
+            }
+        }
+    }
+
+    /// The frame at the position: skipped if it is below `next`, else it must be that entry.
+    fn step(&mut self, next: LogIndex, must_follow: bool) -> Step {
+        let header = match self.header() {
+            None => return Step::Short(HEADER_LEN),
+            Some(None) if must_follow => return Step::Bad,
+            Some(None) => return self.pass_bad(),
+            Some(Some(header)) => header,
+        };
+        let len = u64_of(header.frame_len());
+        let Some(kind) = header.kind.entry().filter(|_| header.index >= next) else {
+            return if must_follow {
+                Step::Bad
+            } else {
+                Step::Skip(len)
+            };
+        };
+        if header.index != next || header.index > self.last {
+            return Step::Bad;
+        }
+        let Some(bytes) = self.behind_header(&header) else {
+            return Step::Short(header.frame_len());
+        };
+        if checked_body(&header, &bytes).is_none() && !mutant!(ReadUnchecked) {
+            return Step::Bad;
+        }
+        Step::Entry(
+            Box::new(Entry {
+                id: header.id(),
+                kind,
+                base_offset: header.base_offset,
+                offset_span: header.offset_span,
+                append_time: header.append_time,
+                chain: header.chain,
+                body_crc: header.body_crc,
+                body: bytes.slice(header.body_range()),
+            }),
+            len,
+        )
+    }
+
+    /// Passes what is no frame, up to the next header: what lies behind a hole is good.
+    fn pass_bad(&mut self) -> Step {
+        self.bad_at.get_or_insert(self.position);
+        let bytes = &self.bytes[self.at()..];
+        let mut passed = FRAME_ALIGN;
+        while let Some(candidate) = bytes.get(passed..).and_then(|it| it.first_chunk()) {
+            if header_with_salt(candidate, self.salt).is_some() {
+                break;
+            }
+            passed += FRAME_ALIGN;
+        }
+        Step::Skip(u64_of(passed))
+    }
+
+    /// The header at the position; nothing if the bytes end before, `Some(None)` if it does not
+    /// hold.
+    fn header(&self) -> Option<Option<FrameHeader>> {
+        let at = self.at();
+        let bytes = self.bytes.get(at..)?.first_chunk::<HEADER_LEN>()?;
+        Some(header_with_salt(bytes, self.salt))
+    }
+
+    /// What lies behind the header, up to the frame's end; nothing if the bytes end before.
+    fn behind_header(&self, header: &FrameHeader) -> Option<Buffer> {
+        let at = self.at();
+        let end = at.checked_add(header.frame_len())?;
+        (end <= self.bytes.len()).then(|| self.bytes.slice(at + HEADER_LEN..end))
+    }
+
+    fn at(&self) -> usize {
+        to_usize(self.position.saturating_sub(self.start))
+    }
+}
+
+enum Step {
+    Skip(u64),
+    Entry(Box<Entry>, u64),
+    Short(usize),
+    Bad,
+}

@@ -387,7 +387,7 @@ fn who_reads_a_log_through_has_the_disk_read_it_once() {
 
 #[test]
 fn beside_writes_a_large_file_is_mapped_for_its_second_reader() {
-    for (pause, first_is_mapped) in [(Duration::ZERO, false), (Duration::from_secs(2), true)] {
+    for (pause, first_is_mapped) in [(Duration::ZERO, false), (Duration::from_millis(100), true)] {
         let mapped = StoreConfig {
             map_sealed: true,
             ..config()

@@ -33,6 +33,10 @@ const READ_BYTES_MAX: usize = 8 << 20;
 /// For how long after a write another one is expected, so that reads leave it room on the disk.
 pub(super) const WRITES_GO_ON: Duration = Duration::from_secs(1);
 
+/// For how long after a write files are [passed through](ReadJob::passes_through). Short, since each
+/// millisecond behind the last one is a megabyte that the next reader misses in the page cache.
+const PASSED_THROUGH_FOR: Duration = Duration::from_millis(25);
+
 /// From which size on a sealed file is [passed through](ReadJob::passes_through), in bytes. A smaller one
 /// is not worth a descriptor beside its mapping.
 const LARGE_FILE_BYTES: u64 = 16 << 20;
@@ -177,7 +181,7 @@ impl<S: Storage> Store<S> {
     }
 
     fn read_spacing(&self) -> Duration {
-        if !self.writes_go_on() {
+        if !self.wrote_within(WRITES_GO_ON) {
             return Duration::ZERO;
         }
         let least = self.config.replay_bytes_per_second;
@@ -241,7 +245,7 @@ impl<S: Storage> Store<S> {
         self.read_clock += 1;
         let clock = self.read_clock;
         let map_sealed = self.config.map_sealed;
-        let beside_writes = self.writes_go_on();
+        let beside_writes = self.wrote_within(PASSED_THROUGH_FOR);
         let group = job.group;
         let segment = self
             .segment_of_job(&job)
@@ -273,8 +277,8 @@ impl<S: Storage> Store<S> {
         self.submit(Action::Read(id), op);
     }
 
-    fn writes_go_on(&self) -> bool {
-        self.wrote_at.is_some_and(|at| self.now < at + WRITES_GO_ON)
+    fn wrote_within(&self, time: Duration) -> bool {
+        self.wrote_at.is_some_and(|at| self.now < at + time)
     }
 
     fn segment_of_job(&mut self, job: &ReadJob) -> Option<&mut Segment> {
@@ -291,7 +295,7 @@ impl<S: Storage> Store<S> {
             mapping,
             offset,
             len: end - offset,
-            beside_writes: self.writes_go_on(),
+            beside_writes: self.wrote_within(WRITES_GO_ON),
         }
     }
 

@@ -479,7 +479,8 @@ impl<S: Storage> Store<S> {
         self.storage.wait();
     }
 
-    /// Whether anything is staged or under way, the making of files included.
+    /// Whether anything is staged or under way, the making of files included; not reads that wait
+    /// for their turn, of which [`next_deadline`](Store::next_deadline) tells.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         !self.actions.is_empty()

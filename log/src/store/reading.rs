@@ -24,7 +24,7 @@ use crate::paths;
 use crate::storage::{FileId, Mapping, Op, Output, Storage, StorageError};
 use walk::{Walk, Walked};
 
-/// The least that is read from a disk at a time, in bytes.
+/// The least that is read from a disk at a time, in bytes, unless frames are known to end sooner.
 const READ_BYTES_MIN: usize = 64 << 10;
 
 /// The most that is read from a disk at a time, in bytes, unless one entry is larger.

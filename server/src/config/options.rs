@@ -56,7 +56,7 @@ pub const OPTIONS: &[OptionDoc] = &[
         key: "node.replay_bytes_per_second",
         text: "Consumers that read from files are slowed down while writes queue, but not below so \
                many bytes a second and shard, plus four times what it writes. Less favours \
-               producers' latency; more than the disk can read turns it off.",
+               producers' latency; with more than the disk can read they hardly wait.",
     },
     OptionDoc {
         key: "node.recycle_bytes",

@@ -466,7 +466,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             }
             for group in std::mem::take(&mut self.dirty) {
                 self.on_partition(now, group, Partition::step);
-                self.note_stepped(group);
+                self.note_stepped(now, group);
             }
             while let Some((group, to)) = self.windows.take_next() {
                 self.with_partition(now, group, |partition, env| partition.handle_room(env, to));
@@ -491,7 +491,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.send_beats_for_reads(&groups);
     }
 
-    fn note_stepped(&mut self, group: GroupId) {
+    fn note_stepped(&mut self, now: Now, group: GroupId) {
         let mut due = None;
         let mut is_led = false;
         if let Some(partition) = self.partitions.get_mut(&group) {
@@ -508,6 +508,12 @@ impl<S: Storage, V: Service> Shard<S, V> {
         }
         if was_led && !is_led {
             self.windows.forget(group);
+        }
+        // A leader that is heard does not look for its quorum, so the time for that stays in the past.
+        // It would call for another turn after each step.
+        let is_overdue = due.is_some_and(|due| due <= now.monotonic);
+        if is_overdue && self.is_heard(group) && self.store.first_hole(group).is_none() {
+            due = self.partitions[&group].next_timeout(true);
         }
         self.timeouts.set(group, due);
     }

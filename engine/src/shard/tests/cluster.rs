@@ -276,6 +276,15 @@ impl Cluster {
         moved
     }
 
+    /// One turn of a node after some time. Gives how long it may sleep then; what has come out stays
+    /// for the next round.
+    pub(super) fn turn_after(&mut self, number: u32, time: Duration) -> Duration {
+        self.now += time;
+        let now = self.clock();
+        let due = self.shard(NodeId(number)).turn(now).next_deadline;
+        due.map_or(Duration::MAX, |due| due.saturating_sub(now.monotonic))
+    }
+
     fn carry(&mut self, from: NodeId, output: Output) {
         match output {
             Output::PeerFrame {

@@ -297,3 +297,22 @@ fn planted_bugs_of_repeated_beats_are_found() {
         a_leader_that_falls_silent_is_followed_by_another_in_time,
     );
 }
+
+/// Its look for a quorum is long overdue, and nobody needs it.
+#[test]
+fn a_leader_whose_rows_stand_takes_one_turn_for_a_batch() {
+    let mut cluster = idle();
+    cluster.push(1, produce("b"));
+    assert!(cluster.turn_after(1, Duration::ZERO) > Duration::ZERO);
+}
+
+#[test]
+fn a_leader_whose_rows_stood_steps_down_though_batches_keep_coming() {
+    let mut cluster = idle();
+    cluster.cut(1);
+    for _ in 0..40 {
+        cluster.push(1, produce("b"));
+        cluster.run(SECOND / 10);
+    }
+    assert!(!cluster.status(1).is_leader);
+}

@@ -59,9 +59,9 @@ const ROUNDS_PER_TURN_MAX: usize = 16;
 /// How many timeouts a turn handles, so that a node that was paused does not take all at once.
 const TIMEOUTS_PER_TURN_MAX: usize = 1_024;
 
-/// The store's deadlines are those of its housekeeping: what it pushes, scrubs, repairs and tries
-/// again may as well come a little later, and one turn on this grid serves all that has come due
-/// since the last.
+/// But for reads, the store's deadlines are those of its housekeeping: what it pushes, scrubs, repairs
+/// and tries again may as well come a little later, and one turn on this grid serves all that has come
+/// due since the last.
 const HOUSEKEEPING_GRID: Duration = Duration::from_millis(10);
 
 /// How many bytes of inputs may wait before [`Shard::accepts_input`] says no.
@@ -286,6 +286,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             self.links.next_beat(),
             self.next_let_go(),
             self.service.next_timeout(),
+            self.store.read_deadline(),
             store.map(|due| housekeeping(due, now)),
         ]
         .into_iter()

@@ -189,8 +189,10 @@ impl<S: Storage> Store<S> {
             .spacing(least, self.write_rate.at(self.now))
     }
 
-    /// When the next read that waits for its turn is due.
-    pub(super) fn read_deadline(&self) -> Option<Duration> {
+    /// When the next [read in turn](Store::read_in_turn) is due, if one waits. It is part of
+    /// [`next_deadline`](Store::next_deadline): that part which slows consumers if it is put off.
+    #[must_use]
+    pub fn read_deadline(&self) -> Option<Duration> {
         (!self.spaced.is_empty()).then(|| self.spaced.free_at(self.read_spacing()))
     }
 

@@ -1,5 +1,7 @@
 //! Fetches that the disk answers, since nothing of what they want is in memory.
 
+use std::time::Duration;
+
 use highwater_consensus::LogIndex;
 use highwater_record::Offset;
 
@@ -19,6 +21,16 @@ fn on_disk() -> (Cluster, usize) {
     (cluster, batch(&value).bytes.len())
 }
 
+fn fetch_of(offset: u64, max_bytes: usize, must_progress: bool) -> Op {
+    Op::Fetch(Fetch {
+        offset: Offset(offset),
+        max_bytes,
+        must_progress,
+        current_leader_epoch: None,
+        from: ReadFrom::Leader,
+    })
+}
+
 fn fetched(cluster: &mut Cluster, offset: u64, max_bytes: usize) -> Fetched {
     fetched_by(cluster, offset, max_bytes, true)
 }
@@ -29,14 +41,7 @@ fn fetched_by(
     max_bytes: usize,
     must_progress: bool,
 ) -> Fetched {
-    let fetch = Op::Fetch(Fetch {
-        offset: Offset(offset),
-        max_bytes,
-        must_progress,
-        current_leader_epoch: None,
-        from: ReadFrom::Leader,
-    });
-    match cluster.ask(1, fetch) {
+    match cluster.ask(1, fetch_of(offset, max_bytes, must_progress)) {
         Some(Ok(Outcome::Fetched(fetched))) => fetched,
         other => panic!("not fetched: {other:?}"),
     }
@@ -96,4 +101,23 @@ fn who_waits_for_the_disk_is_answered_when_the_group_is_dropped() {
     cluster.drop_group();
     let answers = tickets.map(|ticket| cluster.answer(ticket));
     assert_eq!(answers, [const { Some(Err(OpError::UnknownGroup)) }; 3]);
+}
+
+#[test]
+fn a_read_that_gives_way_to_writes_does_not_wait_for_housekeeping() {
+    let (mut cluster, _) = on_disk();
+    for write_takes in [Duration::ZERO, Duration::from_millis(500)] {
+        cluster.push(1, produce("live"));
+        cluster.round();
+        cluster.turn_after(1, write_takes);
+    }
+    for _ in 0..100 {
+        cluster.push(1, fetch_of(0, 8_000, true));
+    }
+    let sleep = cluster.turn_after(1, Duration::ZERO);
+    assert_eq!(cluster.report(1).log.spaced_reads, 100);
+    assert!(
+        Duration::ZERO < sleep && sleep < Duration::from_millis(1),
+        "{sleep:?}"
+    );
 }

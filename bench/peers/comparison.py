@@ -167,7 +167,7 @@ class Comparison:
         theirs = [name for name in names if name not in OURS and name not in self.results.absent]
         print(f"medians of {self.options.runs} runs [least-most], {self.options.seconds:g} s each; records of "
               f"{self.options.record_bytes} bytes; latency at {self.options.rate:,} records/s, linger "
-              f"{self.options.linger_ms} ms where Kafka's protocol is spoken")
+              f"{self.options.linger_ms:g} ms where Kafka's protocol is spoken")
         print(table(self.results, names))
         print()
         print(ratio_table(self.results, [name for name in OURS if name in names], theirs))

@@ -31,7 +31,7 @@ class Load:
     warm_up: float
     seconds: float
     rate: int | None = None
-    linger_ms: int = 1
+    linger_ms: float = 1
 
 
 def last_line(text: str) -> dict:
@@ -144,9 +144,9 @@ class BarePath:
                 "cpu_seconds_per_gb": said["cpu_seconds_per_gb"]["median"]}
 
     def latency(self, load: Load) -> dict:
-        """What comes in a linger, or in a millisecond, as one batch. Its time counts from when it is whole, so
-        a record would have waited for up to a linger more."""
-        batches = max(1, min(load.rate, 1_000 // max(load.linger_ms, 1)))
+        """What comes in a linger, or without one in a millisecond, as one batch. Its time counts from when it is
+        whole, so a record would have waited for up to a linger more."""
+        batches = max(1, min(load.rate, round(1_000 / (load.linger_ms or 1))))
         batch_bytes = math.ceil(load.rate * load.record_bytes / batches / BLOCK_BYTES) * BLOCK_BYTES
         said = self._run(load, "--rate", batches, "--batch-bytes", batch_bytes)
         kept_up = said["mb_per_second"]["median"] * 1e6 / (batches * batch_bytes)

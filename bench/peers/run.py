@@ -37,7 +37,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, help="how long each is counted [10]")
     parser.add_argument("--warm-up", type=float, help="how long nothing is counted before [3]")
     parser.add_argument("--rate", type=int, default=20_000, help="records a second for latency")
-    parser.add_argument("--linger-ms", type=int, default=1, help="for latency, where Kafka is spoken [1]")
+    parser.add_argument("--linger-ms", type=float, default=1, help="for latency, where Kafka is spoken [1]")
     parser.add_argument("--files", choices=["fresh", "steady"], default="fresh",
                         help="whether Highwater's files are made for a run, or were those of a deleted topic [fresh]")
     parser.add_argument("--record-bytes", type=int, default=1_024)

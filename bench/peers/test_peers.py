@@ -338,6 +338,14 @@ class Turns(unittest.TestCase):
         self.assertEqual(run.call_args.args[0][-4:], ["--rate", 500, "--batch-bytes", 40_960])
         self.assertEqual(report, {"p50_us": 900, "records_per_second": 10_000})
 
+    def test_a_linger_may_be_less_than_a_millisecond(self):
+        said = {"mb_per_second": {"median": 1}, "latency": {}}
+        for linger_ms, batches in ((0.5, 2_000), (0, 1_000)):
+            load = loads.Load(1_024, 6, 4, 1, 3, rate=20_000, linger_ms=linger_ms)
+            with mock.patch("loads.run", return_value=json.dumps(said)) as run:
+                loads.BarePath(FOLDER, FOLDER, "fresh").latency(load)
+            self.assertEqual(run.call_args.args[0][-4:-2], ["--rate", batches])
+
     def test_each_measurement_has_a_topic_that_is_removed(self):
         self.compare("highwater tcp")
         driver = self.drivers["highwater tcp"]

@@ -1,0 +1,269 @@
+//! Topics and brokers that are absent, late or silent.
+
+use std::time::{Duration, Instant};
+
+use highwater_client::{Client, ConsumeError, MetadataError, Offset, Record, StartAt, TopicName};
+
+use crate::support::Cluster;
+use crate::{PATIENCE, connect, eventually, partition, send_numbers, topic};
+
+#[tokio::test]
+async fn what_is_not_there_is_named() {
+    let cluster = Cluster::start(1, &[("t", 2)], 1).await;
+    let client = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .tcp()
+        .allow_auto_topic_creation(false)
+        .connect()
+        .await
+        .unwrap();
+    let producer = client.producer().build();
+    let nowhere = TopicName::new("nowhere").unwrap();
+    let error = producer.send(Record::new(&nowhere)).await.unwrap_err();
+    assert_eq!(error.to_string(), "topic nowhere does not exist");
+    let error = producer
+        .send(Record::new(&topic()).partition(2))
+        .await
+        .unwrap_err();
+    assert_eq!(error.to_string(), "topic t has 2 partitions, there is no 2");
+    let mut consumer = client.consumer().build();
+    assert_eq!(consumer.recv().await, Err(ConsumeError::NothingAssigned));
+    let assigned = consumer.assign(partition(5), StartAt::Earliest).await;
+    assert!(matches!(
+        assigned,
+        Err(ConsumeError::Metadata(
+            MetadataError::UnknownPartition { .. }
+        ))
+    ));
+}
+
+/// As where a broker has registered a moment ago, and the topic was created meanwhile.
+#[tokio::test]
+async fn a_topic_that_a_broker_has_not_heard_of_is_asked_for_again() {
+    let cluster = Cluster::start(1, &[("t", 1)], 1).await;
+    let client = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .tcp()
+        .allow_auto_topic_creation(false)
+        .connect()
+        .await
+        .unwrap();
+    cluster.set_unheard(2);
+    let producer = client.producer().build();
+    let delivery = producer.send(Record::new(&topic()).value("here")).await;
+    delivery.unwrap().await.unwrap();
+    assert_eq!(cluster.values("t", 0), ["here"]);
+}
+
+/// Whoever once wrote to a topic keeps asking who leads it. That does not bring it back.
+#[tokio::test]
+async fn a_deleted_topic_stays_so_until_somebody_sends_to_it_again() {
+    let cluster = Cluster::start(2, &[("t", 1)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().build();
+    for delivery in send_numbers(&producer, 1, 0..1).await {
+        delivery.await.unwrap();
+    }
+    cluster.delete_topic("t");
+    let described = cluster.described();
+    cluster.leave(0, 1);
+    eventually(|| cluster.described() != described).await;
+    assert!(
+        !cluster.has_topic("t"),
+        "by a producer with nothing to send"
+    );
+    let end = client.admin().offset(&partition(0), StartAt::Latest).await;
+    end.unwrap_err();
+    assert!(!cluster.has_topic("t"), "by a question for an offset");
+    for delivery in send_numbers(&producer, 1, 1..2).await {
+        delivery.await.unwrap();
+    }
+    assert_eq!(cluster.values("t", 0), ["1"]);
+}
+
+#[tokio::test]
+async fn an_absent_server_is_an_error_that_says_where() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    drop(listener);
+    let error = Client::builder()
+        .bootstrap(&address)
+        .tcp()
+        .connect()
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains(&address), "{error}");
+}
+
+/// Brokers that have just started hold the question for their cluster until they know it.
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_has_just_been_started_is_waited_for() {
+    let cluster = Cluster::start_in_memory(3, &[("t", 1)]);
+    cluster.hold_metadata(Duration::from_secs(5));
+    let connected = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .transport(cluster.transport())
+        .connect()
+        .await;
+    connected.unwrap();
+}
+
+/// A stopped process keeps its connections, and answers nothing. Its successor is found by the
+/// metadata long before a request times out.
+#[tokio::test]
+async fn a_hung_leader_is_left_for_its_successor() {
+    let cluster = Cluster::start(3, &[("t", 1)], 1).await;
+    let client = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .tcp()
+        .request_timeout(Duration::from_secs(3_600))
+        .connect()
+        .await
+        .unwrap();
+    let producer = client
+        .producer()
+        .delivery_timeout(Duration::from_secs(3_600))
+        .build();
+    let mut consumer = client.consumer().build();
+    consumer
+        .assign(partition(0), StartAt::Offset(Offset(0)))
+        .await
+        .unwrap();
+    for delivery in send_numbers(&producer, 1, 0..1).await {
+        delivery.await.unwrap();
+    }
+    assert_eq!(consumer.recv().await.unwrap().offset, Offset(0));
+    cluster.hang(0, 1);
+    let late = send_numbers(&producer, 1, 1..2).await;
+    assert_eq!(consumer.recv().await.unwrap().offset, Offset(1));
+    for delivery in late {
+        assert_eq!(delivery.await.unwrap().offset, Offset(1));
+    }
+    assert_eq!(cluster.values("t", 0), ["0", "1"]);
+}
+
+/// A broker that is stopped hands over what it leads and closes its connections. By the next record
+/// a producer that had nothing for it meanwhile knows where that goes.
+#[tokio::test]
+async fn a_closed_connection_makes_an_idle_producer_ask_who_leads() {
+    let cluster = Cluster::start(3, &[("t", 1)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().build();
+    for delivery in send_numbers(&producer, 1, 0..1).await {
+        delivery.await.unwrap();
+    }
+    let described = cluster.described();
+    cluster.leave(0, 1);
+    eventually(|| cluster.described() != described).await;
+    for delivery in send_numbers(&producer, 1, 1..2).await {
+        delivery.await.unwrap();
+    }
+    assert_eq!(cluster.values("t", 0), ["0", "1"]);
+}
+
+#[tokio::test]
+async fn an_idle_producer_leaves_a_cluster_alone_that_is_down() {
+    let cluster = Cluster::start(1, &[("t", 1)], 1).await;
+    let client = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .tcp()
+        .connect_timeout(Duration::from_millis(100))
+        .connect()
+        .await
+        .unwrap();
+    let producer = client.producer().build();
+    for delivery in send_numbers(&producer, 1, 0..1).await {
+        delivery.await.unwrap();
+    }
+    let dialled = cluster.dialled();
+    cluster.leave(0, 0);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    // By the broker's own address, and by the one to start from.
+    let dialled = cluster.dialled() - dialled;
+    assert!((1..=2).contains(&dialled), "{dialled}");
+}
+
+/// Where a broker has more to do than it can, each that asks again and again adds to it.
+#[tokio::test]
+async fn a_late_answer_makes_nobody_ask_for_metadata_all_the_time() {
+    let cluster = Cluster::start(2, &[("t", 2)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().linger(Duration::ZERO).build();
+    for delivery in send_numbers(&producer, 2, 0..2).await {
+        delivery.await.unwrap();
+    }
+    cluster.hang(0, 0);
+    let late = send_numbers(&producer, 2, 2..3).await;
+    let (begun, described) = (Instant::now(), cluster.described());
+    while begun.elapsed() < Duration::from_secs(4) {
+        for in_time in send_numbers(&producer, 2, 1..2).await {
+            in_time.await.unwrap();
+        }
+    }
+    let often = begun.elapsed().as_secs_f64() / 0.4 + 4.0;
+    let described = cluster.described() - described;
+    assert!(described > 0 && described as f64 <= often, "{described}");
+    drop(late);
+}
+
+/// Over QUIC a process that has gone is one that is silent. Whatever any broker can answer is
+/// asked of the next one too, long before a connection or a request times out.
+#[tokio::test]
+async fn a_silent_broker_holds_up_nobody() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let cluster = Cluster::start(3, &[("t", 1)], 1).await;
+    let client = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .tcp()
+        .connect_timeout(HOUR)
+        .request_timeout(HOUR)
+        .connect()
+        .await
+        .unwrap();
+    cluster.hang(0, 1);
+    // Each call begins at another broker.
+    for _ in 0..3 {
+        let described = client.admin().describe_topic(&topic()).await.unwrap();
+        assert_eq!(described.partitions[&0].leader, Some(1));
+        let producer = client.producer().delivery_timeout(HOUR).build();
+        for delivery in send_numbers(&producer, 1, 0..1).await {
+            delivery.await.unwrap();
+        }
+    }
+}
+
+/// A consumer that has no connection to a leader yet does not wait for one that was deposed.
+#[tokio::test]
+async fn a_leader_that_cannot_be_dialled_is_left_for_its_successor() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let cluster = Cluster::start(3, &[("t", 2)], 1).await;
+    let client = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .tcp()
+        .connect_timeout(HOUR)
+        .request_timeout(HOUR)
+        .connect()
+        .await
+        .unwrap();
+    let producer = client.producer().build();
+    for delivery in send_numbers(&producer, 2, 0..20).await {
+        delivery.await.unwrap();
+    }
+    cluster.hang(0, 1);
+    let mut consumer = client.consumer().build();
+    for index in 0..2 {
+        let start = StartAt::Offset(Offset(0));
+        consumer.assign(partition(index), start).await.unwrap();
+    }
+    let read = async {
+        let mut next = [0, 1];
+        for _ in 0..20 {
+            let record = consumer.recv().await.unwrap();
+            let expected = &mut next[usize::try_from(record.partition.partition).unwrap()];
+            let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
+            assert_eq!(value, expected.to_string());
+            *expected += 2;
+        }
+    };
+    tokio::time::timeout(PATIENCE, read).await.unwrap();
+}

@@ -1,0 +1,285 @@
+//! Each record is read once and in order, from where it was asked for.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use highwater_client::{Client, ConsumeError, Offset, OutOfRange, Record, StartAt, TopicPartition};
+
+use crate::support::Cluster;
+use crate::{ALL_FAULTS, PATIENCE, connect, eventually, partition, send_numbers, topic};
+
+/// Readers see each record once and in order while connections break and leaders move.
+#[tokio::test]
+async fn a_consumer_misses_and_doubles_nothing() {
+    const PARTITIONS: u32 = 3;
+    for seed in 0..2 {
+        let cluster = Cluster::start(3, &[("t", 3)], seed).await;
+        let client = connect(&cluster).await;
+        let producer = client.producer().batch_bytes(200).build();
+        send_numbers(&producer, PARTITIONS, 0..1_500).await;
+        producer.flush().await;
+        cluster.set_faults(ALL_FAULTS);
+        let mut consumer = client
+            .consumer()
+            .partition_bytes_max(500)
+            .prefetch_bytes(2_000)
+            .build();
+        consumer
+            .assign_topic(&topic(), StartAt::Earliest)
+            .await
+            .unwrap();
+        let mut next = [0_u32, 1, 2];
+        for _ in 0..1_500 {
+            let record = consumer.recv().await.unwrap();
+            let expected = &mut next[usize::try_from(record.partition.partition).unwrap()];
+            let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
+            assert_eq!(value, expected.to_string(), "seed {seed}");
+            *expected += PARTITIONS;
+        }
+        for index in 0..PARTITIONS {
+            assert_eq!(consumer.position(&partition(index)), Some(Offset(500)));
+            assert_eq!(
+                consumer.high_watermark(&partition(index)),
+                Some(Offset(500))
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn out_of_range_is_an_error_or_goes_where_it_was_told() {
+    let cluster = Cluster::start(1, &[("t", 1)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().batch_bytes(100).build();
+    send_numbers(&producer, 1, 0..100).await;
+    producer.flush().await;
+    cluster.delete_below("t", 0, 50);
+    let start = StartAt::Offset(Offset(3));
+
+    let mut strict = client.consumer().build();
+    strict.assign(partition(0), start).await.unwrap();
+    let out_of_range = ConsumeError::OffsetOutOfRange {
+        partition: partition(0),
+        offset: Offset(3),
+    };
+    assert_eq!(strict.recv().await, Err(out_of_range.clone()));
+    assert_eq!(strict.recv().await, Err(out_of_range), "it stays so");
+    strict
+        .seek(&partition(0), StartAt::Offset(Offset(99)))
+        .unwrap();
+    assert_eq!(strict.recv().await.unwrap().offset, Offset(99));
+
+    let mut earliest = client.consumer().out_of_range(OutOfRange::Earliest).build();
+    earliest.assign(partition(0), start).await.unwrap();
+    assert!(earliest.recv().await.unwrap().offset >= Offset(50));
+}
+
+#[tokio::test]
+async fn a_corrupt_batch_is_named_and_can_be_passed_over() {
+    let cluster = Cluster::start(1, &[("t", 1)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().linger(Duration::ZERO).build();
+    for number in 0..3 {
+        send_numbers(&producer, 1, number..number + 1).await;
+        producer.flush().await;
+    }
+    cluster.corrupt("t", 0, 1);
+    let mut consumer = client.consumer().build();
+    consumer
+        .assign(partition(0), StartAt::Earliest)
+        .await
+        .unwrap();
+    assert_eq!(consumer.recv().await.unwrap().offset, Offset(0));
+    for _ in 0..2 {
+        let error = consumer.recv().await.unwrap_err();
+        assert!(
+            matches!(
+                error,
+                ConsumeError::CorruptBatch {
+                    offset: Offset(1),
+                    ..
+                }
+            ),
+            "{error}"
+        );
+    }
+    consumer
+        .seek(&partition(0), StartAt::Offset(Offset(2)))
+        .unwrap();
+    assert_eq!(consumer.recv().await.unwrap().offset, Offset(2));
+}
+
+#[tokio::test]
+async fn a_seek_and_an_unassignment_hold_within_a_batch() {
+    let cluster = Cluster::start(1, &[("t", 2)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().linger(Duration::from_secs(10)).build();
+    send_numbers(&producer, 2, 0..20).await;
+    producer.flush().await;
+    let mut consumer = client.consumer().build();
+    consumer
+        .assign_topic(&topic(), StartAt::Earliest)
+        .await
+        .unwrap();
+    let first = consumer.recv().await.unwrap();
+    let (one, other) = match first.partition.partition {
+        0 => (partition(0), partition(1)),
+        _ => (partition(1), partition(0)),
+    };
+    assert_eq!(consumer.recv().await.unwrap().offset, Offset(1));
+    assert_eq!(consumer.position(&one), Some(Offset(2)));
+    assert_eq!(consumer.position(&other), Some(Offset(0)));
+
+    consumer.seek(&one, StartAt::Offset(Offset(7))).unwrap();
+    assert_eq!(consumer.position(&one), Some(Offset(7)));
+    let mut rest = Vec::new();
+    for _ in 0..13 {
+        let record = consumer.recv().await.unwrap();
+        rest.push((record.partition, record.offset.0));
+    }
+    rest.sort();
+    let mut expected: Vec<_> = (7..10).map(|at| (one.clone(), at)).collect();
+    expected.extend((0..10).map(|at| (other.clone(), at)));
+    expected.sort();
+    assert_eq!(rest, expected);
+
+    consumer.seek(&one, StartAt::Earliest).unwrap();
+    assert_eq!(consumer.recv().await.unwrap().offset, Offset(0));
+    consumer.unassign(&one);
+    consumer.seek(&other, StartAt::Offset(Offset(9))).unwrap();
+    let record = consumer.recv().await.unwrap();
+    assert_eq!((record.partition, record.offset), (other, Offset(9)));
+}
+
+#[tokio::test]
+async fn a_time_is_found_and_one_behind_the_last_record_is_the_end() {
+    let cluster = Cluster::start(1, &[("t", 1)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().build();
+    for number in 0..10 {
+        let record = Record::new(&topic())
+            .value(number.to_string())
+            .timestamp_ms(1_000 + 10 * number);
+        drop(producer.send(record).await.unwrap());
+    }
+    producer.flush().await;
+    for (timestamp, offset) in [(0, 0), (1_000, 0), (1_041, 5), (1_090, 9), (1_091, 10)] {
+        let at = StartAt::TimestampMs(timestamp);
+        let found = client.admin().offset(&partition(0), at).await.unwrap();
+        assert_eq!(found, Offset(offset), "time {timestamp}");
+    }
+    let mut consumer = client.consumer().build();
+    consumer
+        .assign(partition(0), StartAt::TimestampMs(1_041))
+        .await
+        .unwrap();
+    assert_eq!(consumer.recv().await.unwrap().offset, Offset(5));
+}
+
+/// One dead leader holds up the answer for all partitions. What is written to the others meanwhile
+/// lies behind the time too.
+#[tokio::test]
+async fn what_is_written_while_a_time_is_looked_up_is_found() {
+    let cluster = Cluster::start(2, &[("t", 2)], 1).await;
+    let client = connect(&cluster).await;
+    let impatient = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .tcp()
+        .request_timeout(Duration::from_secs(2))
+        .connect()
+        .await
+        .unwrap();
+    let producer = client.producer().linger(Duration::ZERO).build();
+    let send = async |timestamp_ms| {
+        let record = Record::new(&topic()).partition(0).value("v");
+        let delivery = producer.send(record.timestamp_ms(timestamp_ms)).await;
+        delivery.unwrap().await.unwrap().offset
+    };
+    assert_eq!(send(1).await, Offset(0));
+    cluster.hang(1, 1);
+    let admin = impatient.admin();
+    let asked = [partition(0), partition(1)];
+    let (found, written) = tokio::join!(admin.offsets(&asked, StartAt::TimestampMs(2)), async {
+        eventually(|| cluster.listed() > 0).await;
+        send(2).await
+    });
+    assert_eq!(found[0], Ok(written));
+    assert!(found[1].is_err());
+}
+
+#[tokio::test]
+async fn the_offsets_of_many_partitions_take_one_request_to_each_leader() {
+    let cluster = Cluster::start(2, &[("t", 10)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().build();
+    send_numbers(&producer, 10, 0..100).await;
+    producer.flush().await;
+    let mut asked: Vec<TopicPartition> = (0..10).rev().map(partition).collect();
+    asked.push(partition(10));
+    let answers = client.admin().offsets(&asked, StartAt::Latest).await;
+    assert_eq!(answers.len(), 11);
+    let ends: Vec<u64> = answers.into_iter().flatten().map(|end| end.0).collect();
+    assert_eq!(ends.len(), 10, "there is no eleventh partition");
+    assert_eq!(ends.iter().sum::<u64>(), 100);
+    assert_eq!(cluster.listed(), 2);
+}
+
+#[tokio::test]
+async fn a_consumer_is_a_stream() {
+    let cluster = Cluster::start(2, &[("t", 2)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().build();
+    send_numbers(&producer, 2, 0..100).await;
+    producer.flush().await;
+    let mut consumer = client.consumer().build();
+    consumer
+        .assign_topic(&topic(), StartAt::Earliest)
+        .await
+        .unwrap();
+    let records: Vec<_> = consumer.take(100).collect().await;
+    assert!(records.iter().all(Result::is_ok));
+}
+
+/// It does not look at all of them for each batch; with little memory it has to ask again and again.
+#[tokio::test]
+async fn a_consumer_of_many_partitions_reads_each_to_its_end() {
+    const PARTITIONS: u32 = 200;
+    const RECORDS: u32 = 3 * PARTITIONS;
+    let cluster = Cluster::start(3, &[("t", 200)], 0).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().build();
+    let mut consumer = client.consumer().prefetch_bytes(1).build();
+    for number in 0..PARTITIONS {
+        let assigned = consumer.assign(partition(number), StartAt::Earliest);
+        assigned.await.unwrap();
+    }
+    let mut read = Vec::new();
+    for first in (0..RECORDS).step_by(75) {
+        for delivery in send_numbers(&producer, PARTITIONS, first..first + 75).await {
+            delivery.await.unwrap();
+            let record = tokio::time::timeout(PATIENCE, consumer.recv()).await;
+            let record = record.unwrap().unwrap();
+            read.push(
+                record.offset.0 * u64::from(PARTITIONS) + u64::from(record.partition.partition),
+            );
+        }
+    }
+    read.sort_unstable();
+    assert!(read.into_iter().eq(0..u64::from(RECORDS)));
+}
+
+#[tokio::test]
+async fn partitions_take_turns_where_a_response_has_no_room_for_all() {
+    let cluster = Cluster::start(1, &[("t", 4)], 0).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().batch_bytes(1).build();
+    send_numbers(&producer, 4, 0..40).await;
+    producer.flush().await;
+    let mut consumer = client.consumer().request_bytes_max(1).build();
+    consumer
+        .assign_topic(&topic(), StartAt::Earliest)
+        .await
+        .unwrap();
+    let offsets = consumer.take(8).map(|record| record.unwrap().offset.0);
+    assert_eq!(offsets.collect::<Vec<_>>().await, [0, 0, 0, 0, 1, 1, 1, 1]);
+}

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use highwater_protocol::{
     ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic,
 };
 use highwater_record::{BatchLimits, Offset, TopicName, TopicPartition};
+use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::buffer::{Fetched, NextBatch};
@@ -280,22 +282,31 @@ impl Fetcher {
             return Poll::Ready(Err(ConsumeError::NothingAssigned));
         }
         loop {
-            while let Poll::Ready(Some(event)) = self.events.poll_next_unpin(context) {
-                self.handle(event);
-            }
+            self.take_events(context);
             let asks = self.batches_until_ask == 0;
+            let fetches_before = self.next_fetch;
             match asks {
                 true => self.ask(),
                 false => self.batches_until_ask -= 1,
             }
+            let fetches_ahead =
+                self.next_fetch > fetches_before && self.buffered_bytes() >= AHEAD_FROM_BYTES;
+            if fetches_ahead {
+                self.take_events(context);
+            }
             match self.open_next() {
                 Some(Ok(())) => {
+                    // The requests are with their connections' tasks. Those may share a thread with a caller
+                    // who waits for nothing while there are records: the brokers would be idle until then.
+                    if fetches_ahead {
+                        ready!(pin!(yield_now()).poll(context));
+                    }
                     if let Some(record) = self.opened.pop_front() {
                         return Poll::Ready(Ok(record));
                     }
                 }
                 Some(Err(error)) => return Poll::Ready(Err(error)),
-                None if !asks => self.batches_until_ask = 0,
+                None if !asks || fetches_ahead => self.batches_until_ask = 0,
                 // What was just begun has to be polled once, to wake us.
                 None => match self.events.poll_next_unpin(context) {
                     Poll::Ready(Some(event)) => self.handle(event),
@@ -303,6 +314,17 @@ impl Fetcher {
                 },
             }
         }
+    }
+
+    /// Lets all that was begun go as far as it can.
+    fn take_events(&mut self, context: &mut Context<'_>) {
+        while let Poll::Ready(Some(event)) = self.events.poll_next_unpin(context) {
+            self.handle(event);
+        }
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.partitions.values().map(Assigned::buffered_bytes).sum()
     }
 
     /// Opens the next batch of the partition whose turn it is; nothing if none has any.
@@ -358,8 +380,7 @@ impl Fetcher {
             self.refresh();
         }
         self.locate();
-        let buffered: usize = self.partitions.values().map(Assigned::buffered_bytes).sum();
-        if buffered >= self.options.prefetch_bytes {
+        if self.buffered_bytes() >= self.options.prefetch_bytes {
             return;
         }
         let share = self.options.prefetch_bytes / self.partitions.len().max(1);
@@ -752,6 +773,10 @@ const WATCH_INTERVAL: Duration = DIAL_SLOW_AFTER;
 /// To see what could be asked for takes a look at each partition: of a thousand, that is more than to
 /// open a small batch. So it is done so seldom that each batch pays for this many.
 const PARTITIONS_PER_BATCH: usize = 16;
+
+/// From so many fetched bytes on, the next fetch leaves before they are given out. Fewer are what a reader
+/// at the tail gets: it wants them at once, and no more are there yet.
+const AHEAD_FROM_BYTES: usize = 64 << 10;
 
 /// Between two looks at the metadata.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);

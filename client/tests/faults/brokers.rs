@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use highwater_client::{Client, ConsumeError, MetadataError, Offset, Record, StartAt, TopicName};
 
 use crate::support::Cluster;
-use crate::{PATIENCE, connect, eventually, partition, send_numbers, topic};
+use crate::{PATIENCE, connect, connect_in_memory, eventually, partition, send_numbers, topic};
 
 #[tokio::test]
 async fn what_is_not_there_is_named() {
@@ -100,12 +100,7 @@ async fn an_absent_server_is_an_error_that_says_where() {
 async fn a_cluster_that_has_just_been_started_is_waited_for() {
     let cluster = Cluster::start_in_memory(3, &[("t", 1)]);
     cluster.hold_metadata(Duration::from_secs(5));
-    let connected = Client::builder()
-        .bootstrap(&cluster.bootstrap)
-        .transport(cluster.transport())
-        .connect()
-        .await;
-    connected.unwrap();
+    connect_in_memory(&cluster).await;
 }
 
 /// A stopped process keeps its connections, and answers nothing. Its successor is found by the

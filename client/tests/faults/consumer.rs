@@ -6,7 +6,9 @@ use futures_util::StreamExt;
 use highwater_client::{Client, ConsumeError, Offset, OutOfRange, Record, StartAt, TopicPartition};
 
 use crate::support::Cluster;
-use crate::{ALL_FAULTS, PATIENCE, connect, eventually, partition, send_numbers, topic};
+use crate::{
+    ALL_FAULTS, PATIENCE, connect, connect_in_memory, eventually, partition, send_numbers, topic,
+};
 
 /// Readers see each record once and in order while connections break and leaders move.
 #[tokio::test]
@@ -282,4 +284,24 @@ async fn partitions_take_turns_where_a_response_has_no_room_for_all() {
         .unwrap();
     let offsets = consumer.take(8).map(|record| record.unwrap().offset.0);
     assert_eq!(offsets.collect::<Vec<_>>().await, [0, 0, 0, 0, 1, 1, 1, 1]);
+}
+
+/// All on one thread: nothing runs unless the consumer lets it.
+#[tokio::test]
+async fn the_next_fetch_is_with_the_broker_while_records_are_worked_on() {
+    const BYTES: usize = 100_000;
+    let cluster = Cluster::start_in_memory(1, &[("t", 1)]);
+    let client = connect_in_memory(&cluster).await;
+    let producer = client.producer().batch_bytes(BYTES).build();
+    for _ in 0..3 {
+        let record = Record::new(&topic()).value(vec![0; BYTES]);
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+    let mut consumer = client.consumer().partition_bytes_max(BYTES).build();
+    consumer
+        .assign(partition(0), StartAt::Earliest)
+        .await
+        .unwrap();
+    assert_eq!(consumer.recv().await.unwrap().offset, Offset(0));
+    assert_eq!(cluster.fetches(), 2);
 }

@@ -36,6 +36,15 @@ async fn connect(cluster: &Cluster) -> Client {
         .unwrap()
 }
 
+async fn connect_in_memory(cluster: &Cluster) -> Client {
+    let builder = Client::builder().bootstrap(&cluster.bootstrap);
+    builder
+        .transport(cluster.transport())
+        .connect()
+        .await
+        .unwrap()
+}
+
 fn topic() -> TopicName {
     TopicName::new("t").unwrap()
 }

@@ -72,6 +72,8 @@ struct State {
     described: usize,
     /// How many connections have been made.
     dialled: usize,
+    /// How many requests have asked for records.
+    fetches: usize,
 }
 
 #[derive(Default)]
@@ -112,6 +114,10 @@ impl Cluster {
             tokio::spawn(listen(broker, listener, Arc::clone(&cluster.state)));
         }
         cluster
+    }
+
+    pub(crate) fn fetches(&self) -> usize {
+        self.state.lock().unwrap().fetches
     }
 
     /// As [`Cluster::start`], over QUIC.
@@ -181,6 +187,7 @@ impl Cluster {
             listed: 0,
             described: 0,
             dialled: 0,
+            fetches: 0,
         };
         let state = Arc::new(Mutex::new(state));
         let addresses: Vec<_> = ports
@@ -378,6 +385,7 @@ async fn serve(
             let (header, at) = RequestHeader::decode(&frame).unwrap();
             let request = Request::decode(&header, &frame, at).unwrap();
             let waits = matches!(request, Request::Fetch(_));
+            state.lock().unwrap().fetches += usize::from(waits);
             if state.lock().unwrap().hung == Some(broker) {
                 std::future::pending::<()>().await;
             }

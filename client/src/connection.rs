@@ -23,8 +23,9 @@ const IN_FLIGHT_MAX: usize = 64;
 /// The largest response that is accepted. Fetch asks for less than half of it.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// Reserved for a response before its bytes have come; it grows with them, not with its length.
-const RESPONSE_BYTES_RESERVED: usize = 4 << 20;
+/// Reserved for a response at most before its bytes have come; it grows with them, not with its length.
+/// To grow is to copy, so there is room for the 16 MiB of records that a consumer asks for by default.
+const RESPONSE_BYTES_RESERVED: usize = 17 << 20;
 
 /// What a connection is told by its client.
 #[derive(Debug, Clone)]

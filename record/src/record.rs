@@ -158,8 +158,8 @@ impl<'a> RecordIter<'a> {
     pub(crate) fn max_timestamp(mut self) -> Result<Option<i64>, BatchError> {
         let mut latest = None;
         loop {
-            let timestamp = match self.skip_plain() {
-                Some(timestamp) => timestamp,
+            let timestamp = match self.take_plain() {
+                Some(record) => record.timestamp,
                 None => match self.advance()? {
                     Some(record) => record.timestamp,
                     None => return Ok(latest),
@@ -169,11 +169,15 @@ impl<'a> RecordIter<'a> {
         }
     }
 
-    /// Goes past a record without headers, and gives its timestamp. Nothing if it is another one, or
-    /// not well formed: then [`advance`](RecordIter::advance) says what is wrong. To make neither
-    /// records nor errors here takes a third of the time.
-    #[inline]
-    fn skip_plain(&mut self) -> Option<i64> {
+    /// Takes a record without headers. Nothing if it is another one, or not well formed: then
+    /// [`advance`](RecordIter::advance) says what is wrong. To make no errors here takes a third of the
+    /// time.
+    #[expect(
+        clippy::inline_always,
+        reason = "else each record goes through memory, also where only its timestamp is wanted"
+    )]
+    #[inline(always)]
+    fn take_plain(&mut self) -> Option<Record<'a>> {
         if self.index == self.count {
             return None;
         }
@@ -185,10 +189,11 @@ impl<'a> RecordIter<'a> {
             .base_timestamp
             .checked_add(take_varlong(&mut record)?)?;
         let offset_delta = u32::try_from(take_varint(&mut record)?).ok()?;
-        for _key_and_value in 0..2 {
+        let (mut key, mut value) = (None, None);
+        for field in [&mut key, &mut value] {
             match take_varint(&mut record)? {
                 -1 => {}
-                length => record = record.get(usize::try_from(length).ok()?..)?,
+                length => *field = Some(record.split_off(..usize::try_from(length).ok()?)?),
             }
         }
         let in_order = (self.least_offset_delta..=self.last_offset_delta).contains(&offset_delta);
@@ -199,7 +204,13 @@ impl<'a> RecordIter<'a> {
         self.rest = rest;
         self.index += 1;
         self.least_offset_delta = offset_delta + 1;
-        Some(self.append_time.unwrap_or(own))
+        Some(Record {
+            offset_delta,
+            timestamp: self.append_time.unwrap_or(own),
+            key,
+            value,
+            headers: Headers::default(),
+        })
     }
 
     /// Like the iterator, with the end as `Ok(None)`.
@@ -293,9 +304,13 @@ impl<'a> RecordIter<'a> {
 impl<'a> Iterator for RecordIter<'a> {
     type Item = Result<Record<'a>, BatchError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.done {
             return None;
+        }
+        if let Some(record) = self.take_plain() {
+            return Some(Ok(record));
         }
         let next = self.advance().transpose();
         self.done = !matches!(next, Some(Ok(_)));
@@ -344,6 +359,35 @@ fn take_nullable<'a>(
             let length =
                 usize::try_from(length).map_err(|_| RecordError::Length { field, length })?;
             take_bytes(rest, length, field).map(Some)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{BATCH_HEADER_BYTES, BatchLimits, Compression, RecordBatch, RecordBatchBuilder};
+
+    #[test]
+    fn whichever_byte_is_changed_the_quick_way_reads_what_the_careful_one_does() {
+        let mut builder = RecordBatchBuilder::new(Compression::None, 1 << 10);
+        builder
+            .append(7, Some(b"key"), Some(&[1; 70]), &[])
+            .unwrap();
+        builder
+            .append(-1, None, None, &[Header::new("h", None)])
+            .unwrap();
+        builder.append(1 << 40, None, Some(b""), &[]).unwrap();
+        let (bytes, limits) = (builder.seal().unwrap(), BatchLimits::default());
+        let batch = RecordBatch::open(&bytes, &limits).unwrap();
+        let whole = &bytes[BATCH_HEADER_BYTES..];
+        for (at, byte) in (0..whole.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut body = whole.to_vec();
+            body[at] = byte;
+            let mut careful = batch.records_in(&body, &limits);
+            let quick: Result<Vec<_>, _> = careful.clone().collect();
+            let careful = std::iter::from_fn(|| careful.advance().transpose());
+            assert_eq!(quick, careful.collect(), "{byte} at {at}");
         }
     }
 }

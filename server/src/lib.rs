@@ -31,6 +31,7 @@
 //!
 //! `examples/embed.rs` is the whole of a first program, `examples/kv.rs` a replicated map.
 
+mod bulk;
 mod clients;
 pub mod config;
 mod counters;

@@ -35,6 +35,7 @@ use rustix::process::{Resource, getrlimit};
 use tokio::runtime;
 use tokio::task::LocalSet;
 
+use crate::bulk::BulkSender;
 use crate::clients::Terms;
 use crate::config::{self, Config, ConfigError, StorageChoice};
 use crate::mailbox::{Mail, Mailbox};
@@ -464,6 +465,8 @@ fn open_shard(common: &Arc<Common>, id: ShardId, sockets: Sockets) -> Result<Ope
     let acceptor = TcpAcceptor::new(sockets.clients).map_err(refused(common.kafka))?;
     let scrapes = sockets.metrics.map(tokio::net::TcpListener::from_std);
     let scrapes = scrapes.transpose().map_err(refused(common.metrics))?;
+    let bulk = BulkSender::start(format!("bulk-{}", id.0));
+    let bulk = bulk.map_err(|error| StartError::System(error.to_string()))?;
     let thread = Thread::new(Parts {
         id,
         clock: common.clock,
@@ -479,6 +482,7 @@ fn open_shard(common: &Arc<Common>, id: ShardId, sockets: Sockets) -> Result<Ope
         },
         admission: common.admission.clone(),
         peers,
+        bulk,
     });
     Ok(Opened {
         thread,

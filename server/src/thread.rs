@@ -29,6 +29,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::yield_now;
 
+use crate::bulk::BulkSender;
 use crate::clients::{Clients, Host, Terms, serve};
 use crate::mailbox::{Located, Mail, Mailbox, NotTaken, ThreadReport};
 use crate::peers::Peers;
@@ -100,6 +101,7 @@ pub(crate) struct Thread<S: Storage> {
     pub(crate) admission: Admission,
     /// The links, on shard 0.
     pub(crate) peers: Option<Peers>,
+    bulk: BulkSender,
     state: RefCell<State>,
     wake: Notify,
 }
@@ -149,6 +151,7 @@ pub(crate) struct Parts<S: Storage> {
     pub(crate) terms: Terms,
     pub(crate) admission: Admission,
     pub(crate) peers: Option<Peers>,
+    pub(crate) bulk: BulkSender,
 }
 
 impl<S: Storage + 'static> Thread<S> {
@@ -163,6 +166,7 @@ impl<S: Storage + 'static> Thread<S> {
             terms: parts.terms,
             admission: parts.admission,
             peers: parts.peers,
+            bulk: parts.bulk,
             state: RefCell::default(),
             wake: Notify::new(),
         })
@@ -196,7 +200,9 @@ impl<S: Storage + 'static> Thread<S> {
         };
         tokio::task::spawn_local(async move {
             let terms = self.terms.clone();
-            serve(&*self, &self.clients, terms, stream.into_split(), from).await;
+            let (read, write) = stream.into_split();
+            let halves = (read, self.bulk.writer(write));
+            serve(&*self, &self.clients, terms, halves, from).await;
             drop(permit);
         });
     }

@@ -1,5 +1,6 @@
 //! Frames off and onto a byte stream.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::time::Duration;
 
@@ -233,34 +234,70 @@ impl ChunkWrite for WriteHalf<'_> {
 /// When the stream fails; part of the chunks may have been written.
 pub async fn write_chunks<W: AsyncWrite + Unpin>(
     stream: &mut W,
-    mut chunks: Vec<Bytes>,
+    chunks: Vec<Bytes>,
 ) -> io::Result<()> {
-    let mut first = 0;
-    while first < chunks.len() {
-        if chunks[first].is_empty() {
-            first += 1;
-            continue;
+    let mut unsent = Unsent::new(chunks);
+    while !unsent.is_empty() {
+        let written = stream.write_vectored(&unsent.slices()).await?;
+        unsent.advance(written)?;
+    }
+    stream.flush().await
+}
+
+/// What is left to be written of some chunks. Each is let go of when it is written.
+#[derive(Debug)]
+pub struct Unsent {
+    /// None is empty.
+    chunks: VecDeque<Bytes>,
+}
+
+impl Unsent {
+    /// All of these.
+    #[must_use]
+    pub fn new(mut chunks: Vec<Bytes>) -> Self {
+        chunks.retain(|chunk| !chunk.is_empty());
+        Self {
+            chunks: chunks.into(),
         }
-        let waiting = &chunks[first..];
-        let slices: Vec<IoSlice<'_>> = waiting
-            .iter()
-            .take(SLICES_MAX)
-            .map(|chunk| IoSlice::new(chunk))
-            .collect();
-        let mut written = stream.write_vectored(&slices).await?;
+    }
+
+    /// How many bytes are left.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.chunks.iter().map(Bytes::len).sum()
+    }
+
+    /// Whether all is written.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    /// What to hand to the next writev(2).
+    #[must_use]
+    pub fn slices(&self) -> Vec<IoSlice<'_>> {
+        let next = self.chunks.iter().take(SLICES_MAX);
+        next.map(|chunk| IoSlice::new(chunk)).collect()
+    }
+
+    /// That call has written so many bytes.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::WriteZero`] if it was none: the stream takes no more.
+    pub fn advance(&mut self, mut written: usize) -> io::Result<()> {
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        while written > 0 {
-            let step = written.min(chunks[first].len());
-            chunks[first].advance(step);
-            written -= step;
-            if chunks[first].is_empty() {
-                first += 1;
+        while let Some(chunk) = self.chunks.front_mut() {
+            if chunk.len() > written {
+                chunk.advance(written);
+                break;
             }
+            written -= chunk.len();
+            self.chunks.pop_front();
         }
+        Ok(())
     }
-    stream.flush().await
 }
 
 #[cfg(test)]

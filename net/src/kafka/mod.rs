@@ -12,7 +12,9 @@ mod tcp;
 mod unacknowledged;
 
 pub use admission::{Admission, AdmissionLimits, Permit, Refused};
-pub use frame::{ChunkWrite, FrameReader, LENGTH_BYTES, ReadError, ReadLimits, write_chunks};
+pub use frame::{
+    ChunkWrite, FrameReader, LENGTH_BYTES, ReadError, ReadLimits, Unsent, write_chunks,
+};
 pub use quic::{
     QuicConnectError, QuicConnection, QuicDialer, QuicListener, QuicListenerConfig, QuicReader,
     QuicStream, QuicWriter, STREAMS_PER_CONNECTION_MAX,

@@ -1,0 +1,176 @@
+//! Large answers go into their TCP sockets on a thread beside the shard's.
+//!
+//! The kernel takes 0.3 to 0.6 ms to copy a MiB into a socket, and a consumer that is behind asks for
+//! several. A produce needs four turns on two nodes, and each would wait behind such copies
+//! (`docs/performance.md`, "A reader far behind").
+//!
+//! Only the copy is done there. It is the connection's task that waits for room in a socket, so a client
+//! that does not read holds up no other.
+
+use std::io;
+use std::sync::{Arc, mpsc};
+use std::thread::{self, JoinHandle};
+
+use bytes::Bytes;
+use highwater_net::kafka::{ChunkWrite, Unsent};
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::sync::oneshot;
+
+/// From so many bytes on, a copy takes longer than the 75 µs to another thread and back (DESIGN.md
+/// section 7).
+const BULK_BYTES: usize = 256 << 10;
+
+/// The thread. It ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct BulkSender {
+    /// At most one of each connection waits. Dropped first, which ends the thread.
+    jobs: mpsc::Sender<Job>,
+    _thread: Joined,
+}
+
+#[derive(Debug)]
+struct Job {
+    socket: Arc<OwnedWriteHalf>,
+    unsent: Unsent,
+    left: oneshot::Sender<io::Result<Unsent>>,
+}
+
+#[derive(Debug)]
+struct Joined(Option<JoinHandle<()>>);
+
+impl Drop for Joined {
+    fn drop(&mut self) {
+        // Had it panicked, its connections have ended with an error.
+        let _ = self.0.take().map(JoinHandle::join);
+    }
+}
+
+impl BulkSender {
+    /// Fails when the system gives no thread.
+    pub(crate) fn start(name: String) -> io::Result<Self> {
+        let (jobs, waiting) = mpsc::channel::<Job>();
+        let thread = thread::Builder::new().name(name).spawn(move || {
+            for job in waiting {
+                // The connection may have ended.
+                let _ = job.left.send(fill(&job.socket, job.unsent));
+            }
+        })?;
+        Ok(Self {
+            jobs,
+            _thread: Joined(Some(thread)),
+        })
+    }
+
+    pub(crate) fn writer(&self, socket: OwnedWriteHalf) -> Writer<'_> {
+        Writer {
+            socket: Arc::new(socket),
+            jobs: &self.jobs,
+        }
+    }
+}
+
+/// The sending side of a client's connection.
+#[derive(Debug)]
+pub(crate) struct Writer<'a> {
+    socket: Arc<OwnedWriteHalf>,
+    jobs: &'a mpsc::Sender<Job>,
+}
+
+impl Writer<'_> {
+    async fn fill_beside(&self, unsent: Unsent) -> io::Result<Unsent> {
+        let (left, told) = oneshot::channel();
+        let socket = Arc::clone(&self.socket);
+        // A job that nobody takes is dropped, and that is told, too.
+        let _ = self.jobs.send(Job {
+            socket,
+            unsent,
+            left,
+        });
+        told.await
+            .map_err(|_| io::Error::other("the thread for large answers has ended"))?
+    }
+}
+
+impl ChunkWrite for Writer<'_> {
+    async fn write_chunks(&mut self, chunks: Vec<Bytes>) -> io::Result<()> {
+        let mut unsent = Unsent::new(chunks);
+        while !unsent.is_empty() {
+            self.socket.writable().await?;
+            unsent = match unsent.len() < BULK_BYTES {
+                true => fill(&self.socket, unsent)?,
+                false => self.fill_beside(unsent).await?,
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Writes what the socket has room for, without waiting, and gives the rest.
+fn fill(socket: &OwnedWriteHalf, mut unsent: Unsent) -> io::Result<Unsent> {
+    while !unsent.is_empty() {
+        match socket.try_write_vectored(&unsent.slices()) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+            written => unsent.advance(written?)?,
+        }
+    }
+    Ok(unsent)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    async fn connection(sender: &BulkSender) -> (Writer<'_>, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap());
+        let (client, served) = tokio::try_join!(client, listener.accept()).unwrap();
+        (sender.writer(served.0.into_split().1), client)
+    }
+
+    /// More than any socket holds.
+    fn endless() -> Vec<Bytes> {
+        vec![Bytes::from(vec![0; 1 << 20]); 1 << 10]
+    }
+
+    async fn check_arrives(sender: &BulkSender, chunks: Vec<Bytes>) {
+        let (mut writer, mut client) = connection(sender).await;
+        let (whole, mut read) = (chunks.concat(), Vec::new());
+        let write = async move { writer.write_chunks(chunks).await };
+        tokio::try_join!(write, client.read_to_end(&mut read)).unwrap();
+        assert!(read == whole);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_does_not_read_holds_up_no_other() {
+        let sender = BulkSender::start("bulk".to_owned()).unwrap();
+        let (mut stuck, _silent) = connection(&sender).await;
+        let chunks = (0..=255).map(|byte| Bytes::from(vec![byte; usize::from(byte) * 701]));
+        tokio::select! {
+            ended = stuck.write_chunks(endless()) => panic!("{ended:?}"),
+            () = check_arrives(&sender, chunks.collect()) => {}
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_that_is_gone_is_an_error() {
+        let sender = BulkSender::start("bulk".to_owned()).unwrap();
+        let (mut writer, client) = connection(&sender).await;
+        drop(client);
+        writer.write_chunks(endless()).await.unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn only_large_answers_need_the_thread() {
+        let without = BulkSender {
+            jobs: mpsc::channel().0,
+            _thread: Joined(None),
+        };
+        check_arrives(&without, vec![vec![1; BULK_BYTES - 1].into()]).await;
+        let (mut writer, _client) = connection(&without).await;
+        let large = writer.write_chunks(vec![vec![1; BULK_BYTES].into()]);
+        assert_eq!(large.await.unwrap_err().kind(), io::ErrorKind::Other);
+    }
+}

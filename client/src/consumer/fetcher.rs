@@ -61,6 +61,16 @@ struct Asked {
     offset: Offset,
 }
 
+/// What one broker could be asked for now.
+#[derive(Debug, Default)]
+struct Wanted {
+    asked: Vec<Asked>,
+    /// One of these is known to have more, or has not been heard of for `max_wait`.
+    is_due: bool,
+    /// Another partition of this broker has no room yet.
+    leaves_out: bool,
+}
+
 /// Where a partition is read.
 #[derive(Debug)]
 struct Assigned {
@@ -72,6 +82,8 @@ struct Assigned {
     /// Behind the batches that were opened: where the next one is opened from.
     opened_to: Offset,
     high_watermark: Option<Offset>,
+    /// When that was told.
+    answered_at: Option<Instant>,
     asked: bool,
     /// The number of the fetch that asked last.
     fetched_from: Option<u64>,
@@ -163,6 +175,7 @@ impl Assigned {
             fetched: VecDeque::new(),
             opened_to,
             high_watermark: None,
+            answered_at: None,
             asked: false,
             fetched_from: None,
             served_by: None,
@@ -384,28 +397,41 @@ impl Fetcher {
             return;
         }
         let share = self.options.prefetch_bytes / self.partitions.len().max(1);
-        let mut by_leader: BTreeMap<i32, Vec<Asked>> = BTreeMap::new();
-        let metadata = self.cluster.metadata();
+        let mut by_leader: BTreeMap<i32, Wanted> = BTreeMap::new();
+        let (metadata, now) = (self.cluster.metadata(), Instant::now());
         for (partition, assigned) in &self.partitions {
             let Place::At(offset) = assigned.place else {
                 continue;
             };
-            let full = assigned.buffered_bytes() > share;
-            if assigned.asked || assigned.resting || assigned.error.is_some() || full {
+            if assigned.asked || assigned.resting || assigned.error.is_some() {
                 continue;
             }
             match metadata.leader(&partition.topic, partition.partition) {
                 Some(leader) if self.fetching.contains_key(&leader) => {}
-                Some(leader) => by_leader.entry(leader).or_default().push(Asked {
-                    partition: partition.clone(),
-                    epoch: assigned.epoch,
-                    offset,
-                }),
+                Some(leader) if assigned.buffered_bytes() > share => {
+                    by_leader.entry(leader).or_default().leaves_out = true;
+                }
+                Some(leader) => {
+                    let wanted = by_leader.entry(leader).or_default();
+                    let is_stale = assigned
+                        .answered_at
+                        .is_none_or(|at| at + self.options.max_wait <= now);
+                    wanted.is_due |= is_stale || assigned.high_watermark > Some(offset);
+                    wanted.asked.push(Asked {
+                        partition: partition.clone(),
+                        epoch: assigned.epoch,
+                        offset,
+                    });
+                }
                 None => self.refresh_wanted = true,
             }
         }
-        for (leader, asked) in by_leader {
-            self.fetch(leader, asked);
+        for (leader, wanted) in by_leader {
+            // A broker holds a fetch that finds nothing, and gets no second one meanwhile: what was left
+            // out would run dry, and stay so for `max_wait`.
+            if wanted.is_due || !wanted.leaves_out {
+                self.fetch(leader, wanted.asked);
+            }
         }
         if self.refresh_wanted && !self.refreshing {
             self.refresh();
@@ -676,6 +702,7 @@ impl Fetcher {
         };
         assigned.backoff = Backoff::default();
         assigned.high_watermark = Offset::from_wire(found.high_watermark);
+        assigned.answered_at = Some(Instant::now());
         let Some(bytes) = found.records.clone().filter(|bytes| !bytes.is_empty()) else {
             return;
         };

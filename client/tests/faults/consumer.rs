@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use highwater_client::{Client, ConsumeError, Offset, OutOfRange, Record, StartAt, TopicPartition};
+use highwater_client::{
+    Client, ConsumeError, Consumer, Offset, OutOfRange, Producer, Record, StartAt, TopicPartition,
+};
 
 use crate::support::Cluster;
 use crate::{
@@ -304,4 +306,44 @@ async fn the_next_fetch_is_with_the_broker_while_records_are_worked_on() {
         .unwrap();
     assert_eq!(consumer.recv().await.unwrap().offset, Offset(0));
     assert_eq!(cluster.fetches(), 2);
+}
+
+/// A consumer that has read the first of a thousand records of partition 0, while partition 1 of the same
+/// broker is empty. An answer is more than a partition's share of what is fetched ahead, and less than all.
+async fn behind_in_one_of_two() -> (Producer, Consumer) {
+    let cluster = Cluster::start_in_memory(1, &[("t", 2)]);
+    let client = connect_in_memory(&cluster).await;
+    let producer = client.producer().batch_bytes(100).build();
+    send_numbers(&producer, 1, 0..1_000).await;
+    producer.flush().await;
+    let consumer = client.consumer().partition_bytes_max(9_000);
+    let mut consumer = consumer.prefetch_bytes(10_000).build();
+    consumer
+        .assign_topic(&topic(), StartAt::Earliest)
+        .await
+        .unwrap();
+    consumer.recv().await.unwrap();
+    (producer, consumer)
+}
+
+/// The clock moves only while all wait, as they do when a broker holds a fetch that finds nothing.
+#[tokio::test(start_paused = true)]
+async fn a_partition_that_is_behind_does_not_wait_for_one_that_is_at_its_end() {
+    let (_, mut consumer) = behind_in_one_of_two().await;
+    let begun = tokio::time::Instant::now();
+    for _ in 1..1_000 {
+        consumer.recv().await.unwrap();
+    }
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_caller_hears_of_new_records_while_another_partition_has_no_room() {
+    let (producer, mut consumer) = behind_in_one_of_two().await;
+    let record = Record::new(&topic()).partition(1).value("new");
+    producer.send(record).await.unwrap().await.unwrap();
+    while consumer.recv().await.unwrap().partition != partition(1) {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(consumer.position(&partition(0)) < Some(Offset(30)));
 }

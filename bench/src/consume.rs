@@ -1,15 +1,11 @@
 //! Reading a topic from its beginning to what is its end now.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use futures_util::future::poll_immediate;
-use highwater_client::{
-    Client, ConsumeError, ConsumedRecord, Consumer, Offset, StartAt, TopicName, TopicPartition,
-};
+use highwater_client::{Client, Consumer, Offset, StartAt, TopicName, TopicPartition};
 use serde::Serialize;
 use tokio::time::timeout;
 
@@ -18,7 +14,7 @@ use crate::limits::per_second;
 use crate::offsets::offsets;
 use crate::progress::Progress;
 
-/// How long nothing may come before it is given up.
+/// How long nothing may come before it is given up, at least; at most it is twice that.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// After how many records it is told how far the load is: nobody looks at each.
@@ -79,33 +75,25 @@ pub async fn consume(client: &Client, load: &ConsumeLoad) -> Result<ConsumeRepor
     load.progress.begin("consume");
     let cpus = Cpus::start(&load.server_pids)?;
     let start = Instant::now();
-    let (mut records, mut bytes, mut told) = (0_u64, 0_u64, 0_u64);
-    // Many records of a partition come one behind the other: its end is looked up once for these.
-    let mut reading: Option<(TopicPartition, Offset)> = None;
+    let mut read = Read::default();
+    // One timer for many records.
     while !ends.is_empty() {
-        let record = match next(&mut consumer).await {
-            Some(record) => record?,
-            None => bail!(
+        let before = read.records;
+        match timeout(
+            PATIENCE,
+            read.until(&mut ends, &mut consumer, &load.progress),
+        )
+        .await
+        {
+            Ok(ended) => ended?,
+            Err(_) if read.records > before => {}
+            Err(_) => bail!(
                 "nothing came for {PATIENCE:?}, {} partitions are not read",
                 ends.len()
             ),
-        };
-        let fields = [&record.key, &record.value].into_iter().flatten();
-        bytes += u64::try_from(fields.map(|field| field.len()).sum::<usize>())?;
-        records += 1;
-        if records % TOLD_EVERY == 0 {
-            load.progress.add(bytes - told);
-            told = bytes;
-        }
-        if reading.as_ref().map(|(partition, _)| partition) != Some(&record.partition) {
-            let end = ends.get_key_value(&record.partition);
-            reading = end.map(|(partition, end)| (partition.clone(), *end));
-        }
-        let end = reading.as_ref().map(|(_, end)| *end);
-        if end.is_some_and(|end| record.offset.next() >= end) {
-            ends.remove(&record.partition);
         }
     }
+    let Read { records, bytes, .. } = read;
     let elapsed = start.elapsed();
     let used = cpus.used()?;
     Ok(ConsumeReport {
@@ -122,12 +110,42 @@ pub async fn consume(client: &Client, load: &ConsumeLoad) -> Result<ConsumeRepor
     })
 }
 
-/// The next record; nothing if none comes. Most are there already, and need no timer.
-async fn next(consumer: &mut Consumer) -> Option<Result<ConsumedRecord, ConsumeError>> {
-    let ready = poll_immediate(pin!(consumer.recv())).await;
-    match ready {
-        Some(record) => Some(record),
-        None => timeout(PATIENCE, consumer.recv()).await.ok(),
+/// How much has come.
+#[derive(Debug, Default)]
+struct Read {
+    records: u64,
+    bytes: u64,
+    told_bytes: u64,
+}
+
+impl Read {
+    /// Goes on to these ends, and removes each that it reaches. May be dropped and called again.
+    async fn until(
+        &mut self,
+        ends: &mut BTreeMap<TopicPartition, Offset>,
+        consumer: &mut Consumer,
+        progress: &Progress,
+    ) -> Result<()> {
+        // Many records of a partition come one behind the other: its end is looked up once for these.
+        let (mut partition, mut end) = (None, None);
+        while !ends.is_empty() {
+            let record = consumer.recv().await?;
+            let fields = [&record.key, &record.value].into_iter().flatten();
+            self.bytes += u64::try_from(fields.map(|field| field.len()).sum::<usize>())?;
+            self.records += 1;
+            if self.records.is_multiple_of(TOLD_EVERY) {
+                progress.add(self.bytes - self.told_bytes);
+                self.told_bytes = self.bytes;
+            }
+            if partition != Some(record.partition.partition) {
+                partition = Some(record.partition.partition);
+                end = ends.get(&record.partition).copied();
+            }
+            if end.is_some_and(|end| record.offset.next() >= end) {
+                ends.remove(&record.partition);
+            }
+        }
+        Ok(())
     }
 }
 

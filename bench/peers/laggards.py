@@ -5,7 +5,7 @@
 
 A reader far behind reads a topic of --gigabytes, of which nothing is in the page cache, while a
 producer sends at --rate. Prints its speed beside that of dd(1) on the same files, and the producer's
-latency beside what it has alone and while dd reads: that much any reader costs it on this disk. Then,
+latency beside what it has alone and while bare_reader.py takes 60 % of what dd had. Then,
 under full load, a consumer is stopped (SIGSTOP), and then a node: prints the most memory that a server
 had, and how the node catches up. Three nodes on this machine; servers and folders are gone when it
 ends, also by Ctrl-C.
@@ -24,6 +24,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+import bare_reader
 from highwater_site import NODES, HighwaterSite
 from loads import KafkaDriver, Load
 from peers import SEGMENT, say
@@ -33,6 +34,8 @@ from run import ROOT, WRITTEN_MAX
 from scale import FILL_S, PATIENCE_S, drop_from_cache, metric, own_bytes, site
 
 RECORD_BYTES = 1_024
+# What a reader far behind is to have of the disk.
+SHARE = 0.6
 # Of the topic that is written while somebody stands still: their windows are many times a node's memory.
 PARTITIONS = 100
 FULL_LOAD = Load(RECORD_BYTES, PARTITIONS, producers=4, warm_up=0, seconds=5)
@@ -44,12 +47,15 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--gigabytes", type=float, default=2, help="how far it is behind [2]")
     parser.add_argument("--partitions", type=int, default=6, help="of the topic that it reads [6]")
     parser.add_argument("--rate", type=int, default=5_000, help="records a second beside it [5000]")
+    parser.add_argument("--linger-ms", type=float, default=1, help="of their producer; the client's default is 5 [1]")
     parser.add_argument("--binary", type=pathlib.Path, default=ROOT / "target/release/highwater")
     parser.add_argument("--dir", type=pathlib.Path, default=tempfile.gettempdir(),
                         help="on the disk to use [the system's temporary folder]")
     options = parser.parse_args(words)
     if min(options.runs, options.gigabytes, options.partitions, options.rate) <= 0:
         parser.error("runs, gigabytes, partitions and rate are above 0")
+    if options.linger_ms < 0:
+        parser.error("a linger is 0 or more")
     if not os.access(options.binary, os.X_OK):
         parser.error(f"{options.binary} is no program: `cargo build --release` makes it")
     need = max(NODES * options.gigabytes * 1e9 + FILL_S * WRITTEN_MAX, 3 * FULL_LOAD.seconds * WRITTEN_MAX)
@@ -62,10 +68,14 @@ def driver_of(there: HighwaterSite) -> KafkaDriver:
     return KafkaDriver(there.binary, there, "synced on a quorum", SEGMENT)
 
 
-def disk_rate(there: HighwaterSite) -> float:
-    """Bytes a second of one node's sealed files, read one after the other and past the page cache."""
+def sealed_files(there: HighwaterSite) -> list[pathlib.Path]:
+    """Of one node."""
     files = (there.folder / "cluster/node-0/data/groups").rglob("*.log")
-    sealed = [file for file in files if not file.stat().st_mode & 0o200]
+    return [file for file in files if not file.stat().st_mode & 0o200]
+
+
+def disk_rate(sealed: list[pathlib.Path]) -> float:
+    """Bytes a second of files that are read one after the other, and past the page cache."""
     begun = time.monotonic()
     for file in sealed:
         run(["dd", f"if={file}", "of=/dev/null", "bs=1M", "iflag=direct"])
@@ -87,25 +97,28 @@ def reader_far_behind(options: argparse.Namespace) -> dict[str, float]:
         while metric(there.metrics, "produced_bytes_total") < options.gigabytes * 1e9:
             driver.produce("old", fill)
         drop_from_cache(there.folder)
-        disk = disk_rate(there)
+        sealed = sealed_files(there)
+        disk = disk_rate(sealed)
         # No longer than the reader is at work.
         seconds = options.gigabytes * 1e9 / disk
-        live = Load(RECORD_BYTES, 6, 1, seconds / 8, seconds * 3 / 4, options.rate)
+        live = Load(RECORD_BYTES, 6, 1, seconds / 8, seconds * 3 / 4, options.rate, options.linger_ms)
         alone = driver.produce("live", dataclasses.replace(live, warm_up=3))
         before = read_from_disk(there)
         reading = beside.submit(driver.consume, "old")
         harmed = driver.produce("live", live)
         read = reading.result()["bytes_per_second"]
         for_each = (read_from_disk(there) - before) / reading.result()["bytes"]
-        reading = beside.submit(disk_rate, there)
+        reading = beside.submit(bare_reader.read, sealed, SHARE * disk, seconds)
         least = driver.produce("live", live)
         shared = reading.result()
-    figures = {"dd alone, MB/s": disk / 1e6, "dd beside the producer, MB/s": shared / 1e6,
+    figures = {"dd alone, MB/s": disk / 1e6, "bare reader beside the producer, MB/s": shared / 1e6,
                "reader beside the producer, MB/s": read / 1e6, "reader by dd alone": read / disk,
                "bytes from the disk for each of the reader's": for_each}
     for percentile in ("p50", "p99"):
-        for name, report in (("alone", alone), ("beside dd", least), ("beside the reader", harmed)):
+        for name, report in (("alone", alone), ("beside the bare reader", least), ("beside the reader", harmed)):
             figures[f"producer's {percentile} {name}, ms"] = report[f"{percentile}_us"] / 1e3
+    for name, report in (("bare reader", least), ("reader", harmed)):
+        figures[f"p99 beside the {name} by p99 alone"] = report["p99_us"] / alone["p99_us"]
     return figures
 
 

@@ -11,6 +11,7 @@ import tempfile
 import unittest
 from unittest import mock
 
+import bare_reader
 import builds
 import kafka_site
 import loads
@@ -402,6 +403,18 @@ class Processes(unittest.TestCase):
         import socket
         with socket.create_server(("127.0.0.1", 0)) as taken:
             self.assertFalse(processes.is_free(taken.getsockname()[1]))
+
+
+class BareReader(unittest.TestCase):
+    def test_files_are_sent_whole_and_again_at_the_rate(self):
+        content, sent, slept = os.urandom(bare_reader.PIECE_BYTES * 3 // 2), bytearray(), []
+        clock = mock.Mock(monotonic=lambda: sum(slept), sleep=slept.append)
+        with tempfile.TemporaryDirectory() as folder, mock.patch("bare_reader.time", clock):
+            file = pathlib.Path(folder) / "file"
+            file.write_bytes(content)
+            bare_reader.send(mock.Mock(sendall=sent.extend), [file], rate=bare_reader.PIECE_BYTES, until=2)
+        self.assertEqual(slept, [1, 0.5, 1])
+        self.assertTrue(sent == 2 * content)
 
 
 if __name__ == "__main__":

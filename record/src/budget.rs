@@ -5,11 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// What part of a budget its pools may hold idle for reuse, of buffers that have no region: half of it, as long as that and what is
-/// in use are within the limit together. Memory that is given back to the system comes again page
-/// by page.
-const IDLE_DIVISOR: usize = 2;
-
 /// A limit in bytes on memory that is alive, shared by everyone who clones it.
 ///
 /// ```
@@ -30,8 +25,6 @@ pub struct Budget {
 struct BudgetShared {
     limit: usize,
     used: AtomicUsize,
-    /// Bytes that lie in free lists of pools.
-    idle: AtomicUsize,
 }
 
 /// The memory that was asked for does not fit into the budget (or the system has none).
@@ -56,7 +49,6 @@ impl Budget {
             shared: Arc::new(BudgetShared {
                 limit,
                 used: AtomicUsize::new(0),
-                idle: AtomicUsize::new(0),
             }),
         }
     }
@@ -71,12 +63,6 @@ impl Budget {
     #[must_use]
     pub fn limit(&self) -> usize {
         self.shared.limit
-    }
-
-    /// How many bytes pools hold for reuse, those of their regions aside; not part of [`used`](Budget::used).
-    #[must_use]
-    pub fn idle(&self) -> usize {
-        self.shared.idle.load(Relaxed)
     }
 
     /// Reserves `bytes` until the returned guard is dropped.
@@ -105,28 +91,6 @@ impl Budget {
             used,
             limit: self.shared.limit,
         }
-    }
-
-    /// Counts `bytes`, which are not in use any more, as idle if there is room for them.
-    pub(crate) fn try_idle(&self, bytes: usize) -> bool {
-        let limit = self.shared.limit;
-        let left = limit.saturating_sub(self.used()).min(limit / IDLE_DIVISOR);
-        let fits = |idle: usize| idle.checked_add(bytes).filter(|&total| total <= left);
-        self.shared
-            .idle
-            .fetch_update(Relaxed, Relaxed, fits)
-            .is_ok()
-    }
-
-    /// Whether idle memory must be given up for what is in use.
-    pub(crate) fn is_exceeded(&self) -> bool {
-        self.used().saturating_add(self.idle()) > self.shared.limit
-    }
-
-    /// Takes back `bytes` that [`try_idle`](Budget::try_idle) has counted.
-    pub(crate) fn leave_idle(&self, bytes: usize) {
-        let before = self.shared.idle.fetch_sub(bytes, Relaxed);
-        assert!(before >= bytes, "more idle memory taken than was put");
     }
 }
 

@@ -32,16 +32,16 @@ mod block;
 use std::fmt;
 use std::ops::{Bound, Deref, Range, RangeBounds};
 use std::ptr::NonNull;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
 use crate::budget::{Budget, BudgetExhausted};
 use crate::crc::{PIECE_BYTES, PartSums, crc32c};
 use crate::frozen::Frozen;
-use crate::region::{PART_ALIGNMENT, Region};
+use crate::region::Region;
 use apart::Apart;
-use block::{Allocation, Block, Home};
+use block::{Allocation, Block};
 
 /// The smallest alignment of pooled memory, in bytes: a page, and a block of most disks.
 pub const ALIGNMENT_MIN: usize = 4096;
@@ -55,7 +55,7 @@ pub const BUFFER_BYTES_MAX: usize = 1 << 30;
 
 /// Aligned memory by size classes, reused when its last handle is dropped.
 ///
-/// Cheap to clone; clones share their free lists. A pool per shard keeps its lock uncontended.
+/// Cheap to clone; clones share their memory.
 ///
 /// ```
 /// use highwater_record::{Budget, BufferPool};
@@ -77,20 +77,9 @@ pub struct BufferPool {
 struct PoolShared {
     budget: Budget,
     alignment: usize,
-    /// Where large buffers are cut from: a quarter more than the budget allows, so that gaps that
-    /// are too small for what is wanted hold nothing up.
+    /// Where buffers are cut from: a quarter more than the budget allows, for gaps that are too small
+    /// for what is wanted. Where there is no other, or no region, the heap serves.
     region: OnceLock<Option<Arc<Region>>>,
-    /// Idle memory of other buffers, sorted by size; a class has at most a few entries, the whole
-    /// is bounded by the budget's idle share.
-    free: Mutex<Vec<FreeClass>>,
-}
-
-/// From how many bytes on a pool's buffers are cut from its region.
-const LARGE_BYTES: usize = 64 << 10;
-
-struct FreeClass {
-    bytes: usize,
-    idle: Vec<Allocation>,
 }
 
 impl BufferPool {
@@ -115,7 +104,6 @@ impl BufferPool {
                 budget,
                 alignment: alignment.max(ALIGNMENT_MIN),
                 region: OnceLock::new(),
-                free: Mutex::new(Vec::new()),
             }),
         }
     }
@@ -145,19 +133,9 @@ impl BufferPool {
         }
         let bytes = size_class(capacity, self.shared.alignment);
         let charge = budget.charge(bytes)?;
-        let allocation = match self.shared.take(bytes) {
-            Some(allocation) => allocation,
-            None => {
-                self.shared.give_up_idle();
-                Allocation::new(bytes, self.shared.alignment)
-                    .ok_or_else(|| budget.exhausted(bytes, budget.used()))?
-            }
-        };
-        let home = Home {
-            pool: Arc::clone(&self.shared),
-            charge,
-        };
-        Ok(BufferMut::over(Block::new(allocation, Some(home))))
+        let allocation = self.shared.take(bytes);
+        let allocation = allocation.ok_or_else(|| budget.exhausted(bytes, budget.used()))?;
+        Ok(BufferMut::over(Block::new(allocation, Some(charge))))
     }
 
     /// An empty buffer with room for at least `capacity` bytes behind `headroom` bytes that
@@ -186,79 +164,15 @@ impl fmt::Debug for BufferPool {
 }
 
 impl PoolShared {
-    fn free(&self) -> std::sync::MutexGuard<'_, Vec<FreeClass>> {
-        // A panic elsewhere cannot leave a list half changed: nothing in here panics between
-        // two steps.
-        self.free.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn take(&self, bytes: usize) -> Option<Allocation> {
-        if bytes >= LARGE_BYTES
-            && let Some(part) = self.take_part(bytes)
-        {
-            return Some(part);
-        }
-        let mut free = self.free();
-        let class = free
-            .binary_search_by_key(&bytes, |class| class.bytes)
-            .ok()?;
-        let allocation = free[class].idle.pop()?;
-        self.budget.leave_idle(bytes);
-        Some(allocation)
-    }
-
-    fn take_part(&self, bytes: usize) -> Option<Allocation> {
-        if self.alignment > PART_ALIGNMENT {
-            return None;
-        }
-        let limit = self.budget.limit();
-        let region = self
-            .region
-            .get_or_init(|| Region::new(limit.saturating_add(limit / 4)).map(Arc::new));
-        Allocation::part_of(region.as_ref()?, bytes)
-    }
-
-    /// Gives idle memory back to the system, the largest first, where it and what is in use pass the
-    /// limit together: it has not the size that is wanted.
-    fn give_up_idle(&self) {
-        if !self.budget.is_exceeded() {
-            return;
-        }
-        let mut free = self.free();
-        for class in free.iter_mut().rev() {
-            while self.budget.is_exceeded() && class.idle.pop().is_some() {
-                self.budget.leave_idle(class.bytes);
-            }
-        }
-    }
-
-    fn put(&self, allocation: Allocation) {
-        if allocation.region.is_some() {
-            return;
-        }
-        let bytes = allocation.layout.size();
-        if !self.budget.try_idle(bytes) {
-            return;
-        }
-        let mut free = self.free();
-        match free.binary_search_by_key(&bytes, |class| class.bytes) {
-            Ok(class) => free[class].idle.push(allocation),
-            Err(at) => free.insert(
-                at,
-                FreeClass {
-                    bytes,
-                    idle: vec![allocation],
-                },
-            ),
-        }
-    }
-}
-
-impl Drop for PoolShared {
-    fn drop(&mut self) {
-        for class in self.free().drain(..) {
-            self.budget.leave_idle(class.bytes * class.idle.len());
-        }
+        let region = self.region.get_or_init(|| {
+            let limit = self.budget.limit();
+            Region::new(limit.saturating_add(limit / 4), self.alignment).map(Arc::new)
+        });
+        let part = region
+            .as_ref()
+            .and_then(|it| Allocation::part_of(it, bytes));
+        part.or_else(|| Allocation::new(bytes, self.alignment))
     }
 }
 
@@ -737,7 +651,7 @@ impl Buffer {
     pub fn misalignment(&self, alignment: usize) -> Option<usize> {
         match &self.inner {
             Inner::Block { start, block, .. } => {
-                let is_known = block.allocation().layout.align() >= alignment;
+                let is_known = block.alignment() >= alignment;
                 let at = start.addr().get() - block.at(0).addr().get();
                 is_known.then_some(at % alignment)
             }

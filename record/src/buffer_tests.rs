@@ -89,29 +89,32 @@ fn absurd_sizes_are_refused() {
     assert_eq!(pool.budget().used(), 0);
 }
 
+/// Else a node would keep, for each size, the most that it has ever needed of that.
 #[test]
-fn memory_is_recycled_within_the_idle_share() {
-    let pool = pool(64 << 10);
-    let first = pool.get(8192).expect("fits");
-    let address = first.block.at(0);
-    drop(first);
-    assert_eq!(pool.budget().idle(), 8192);
-    let again = pool.get(8192).expect("fits");
-    assert_eq!(again.block.at(0), address);
-    assert_eq!(pool.budget().idle(), 0);
-    let five: Vec<_> = (0..5).map(|_| pool.get(8192).expect("fits")).collect();
-    drop((again, five));
-    assert_eq!(pool.budget().idle(), 32 << 10, "half of the limit");
-    let large = pool.get(48 << 10).expect("fits");
-    assert_eq!(pool.budget().idle(), 16 << 10, "both within the limit");
-    let recycled = pool.get(8192).expect("fits");
-    drop(recycled);
-    assert_eq!(pool.budget().idle(), 16 << 10);
-    drop(large);
-    assert_eq!(pool.budget().idle(), 16 << 10, "too large for what is left");
-    let budget = pool.budget().clone();
-    drop(pool);
-    assert_eq!(budget.idle(), 0, "a pool's idle memory dies with it");
+#[cfg_attr(miri, ignore = "an interpreter has no region")]
+fn buffers_of_every_size_use_the_same_memory() {
+    const LIMIT: usize = 1 << 20;
+    for alignment in [ALIGNMENT_MIN, 64 << 10] {
+        let pool = BufferPool::new(Budget::new(LIMIT), alignment);
+        let start = pool.get(LIMIT).expect("fits").block.at(0).addr().get();
+        for bytes in [100, 300_000, 20_000, 5_000, 70_000] {
+            let all: Vec<_> = std::iter::from_fn(|| pool.get(bytes).ok()).collect();
+            for buffer in &all {
+                let at = buffer.block.at(0).addr().get();
+                assert!((start..start + LIMIT).contains(&at), "{bytes} bytes");
+                assert!(at.is_multiple_of(alignment));
+            }
+        }
+    }
+}
+
+#[test]
+fn gaps_that_are_too_small_hold_nobody_up() {
+    let pool = pool(1 << 20);
+    let all: Vec<_> = std::iter::from_fn(|| pool.get(4096).ok()).collect();
+    let _every_other: Vec<_> = all.into_iter().step_by(2).collect();
+    let large = pool.get(512 << 10).expect("the budget has it");
+    assert!(large.freeze().is_aligned(4096));
 }
 
 #[test]

@@ -1,10 +1,11 @@
-//! A stretch of address space from which large buffers are cut, and which they go back to.
+//! A stretch of address space from which buffers are cut, and which they go back to.
 //!
 //! Buffers of many sizes come and go here by the thousand a second. An allocator that serves the rest
 //! of the program too keeps the gaps between those that stay: a node with a thousand partitions had
 //! 270 MB of buffers and twice that of memory. Given back to the system each time, half a gigabyte
 //! a second comes again page by page. Here neighbours that are free become one again at once, the
-//! lowest place that fits is taken, and pages that were touched once stay.
+//! lowest place that fits is taken, and pages that were touched once stay. Small buffers lie here
+//! too: with memory of their own, a node would keep the most that it ever needed of both kinds.
 #![expect(
     unsafe_code,
     reason = "memory that outlives whoever uses a part of it is asked from the system"
@@ -16,9 +17,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
-/// How its parts are aligned, in bytes: to the smallest page that there is.
-pub(crate) const PART_ALIGNMENT: usize = 4096;
-
 /// The huge pages of x86-64 and of most kernels for arm64, in bytes.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 
@@ -27,6 +25,8 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 pub(crate) struct Region {
     start: NonNull<u8>,
     len: usize,
+    /// Of every part's address and length, in bytes.
+    alignment: usize,
     free: Mutex<Free>,
 }
 
@@ -41,9 +41,9 @@ struct Free {
 }
 
 impl Free {
-    fn new(len: usize) -> Free {
+    fn new(at: usize, len: usize) -> Free {
         Free {
-            gaps: BTreeMap::from([(0, len)]),
+            gaps: BTreeMap::from([(at, len)]),
             first: [0; usize::BITS as usize],
         }
     }
@@ -79,14 +79,15 @@ unsafe impl Sync for Region {}
 
 impl Region {
     /// Address space for `len` bytes, or nothing if the system refuses it. An interpreter has none.
+    /// `alignment` is a power of two, no larger than a huge page.
     ///
     /// What is larger than a huge page is made of whole ones: only such a mapping begins on the
     /// boundary of one (Linux 6.12 on).
-    pub(crate) fn new(len: usize) -> Option<Region> {
+    pub(crate) fn new(len: usize, alignment: usize) -> Option<Region> {
         let len = if len > HUGE_PAGE_BYTES {
             len.checked_next_multiple_of(HUGE_PAGE_BYTES)?
         } else {
-            len - len % PART_ALIGNMENT
+            len - len % alignment
         };
         if len == 0 || cfg!(miri) {
             return None;
@@ -100,18 +101,24 @@ impl Region {
         let advised = unsafe { madvise(start, len, Advice::LinuxHugepage) };
         // Without huge pages it is slower, and that is all.
         let _ = advised;
+        let first = start.addr().next_multiple_of(alignment) - start.addr();
         Some(Region {
             start: NonNull::new(start.cast())?,
             len,
-            free: Mutex::new(Free::new(len)),
+            alignment,
+            free: Mutex::new(Free::new(first, len - first)),
         })
     }
 
-    /// `bytes` that nobody else has, a multiple of [`PART_ALIGNMENT`]; nothing if no gap is that
+    pub(crate) fn alignment(&self) -> usize {
+        self.alignment
+    }
+
+    /// `bytes` that nobody else has, a multiple of the alignment; nothing if no gap is that
     /// large.
     pub(crate) fn take(&self, bytes: usize) -> Option<NonNull<u8>> {
         assert!(
-            bytes > 0 && bytes.is_multiple_of(PART_ALIGNMENT),
+            bytes > 0 && bytes.is_multiple_of(self.alignment),
             "a part of {bytes} bytes"
         );
         let mut free = self.free();
@@ -168,11 +175,11 @@ impl Drop for Region {
 mod tests {
     use super::*;
 
-    const PART: usize = PART_ALIGNMENT;
+    const PART: usize = 4096;
 
     #[test]
     fn the_lowest_gap_that_fits_is_taken() {
-        let region = Region::new(10 * PART + 7).unwrap();
+        let region = Region::new(10 * PART + 7, PART).unwrap();
         let parts: Vec<_> = (0..5).map(|_| region.take(2 * PART).unwrap()).collect();
         assert!(parts.is_sorted(), "side by side");
         assert_eq!(region.take(PART), None, "all is taken");
@@ -185,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_large_one_is_made_of_whole_huge_pages() {
-        let region = Region::new(HUGE_PAGE_BYTES + PART).unwrap();
+        let region = Region::new(HUGE_PAGE_BYTES + PART, PART).unwrap();
         let first = region.take(HUGE_PAGE_BYTES).unwrap();
         let second = region.take(HUGE_PAGE_BYTES).unwrap();
         assert_eq!(second.addr().get() - first.addr().get(), HUGE_PAGE_BYTES);
@@ -194,7 +201,7 @@ mod tests {
 
     #[test]
     fn neighbours_become_one_again() {
-        let region = Region::new(8 * PART).unwrap();
+        let region = Region::new(8 * PART, PART).unwrap();
         let mut parts: Vec<_> = (0..8).map(|_| region.take(PART).unwrap()).collect();
         let whole = parts[0];
         fastrand::Rng::with_seed(1).shuffle(&mut parts);
@@ -206,7 +213,7 @@ mod tests {
 
     #[test]
     fn parts_do_not_overlap_and_lie_as_low_as_they_can() {
-        let region = Region::new(64 * PART).unwrap();
+        let region = Region::new(64 * PART, PART).unwrap();
         let mut rng = fastrand::Rng::with_seed(2);
         let mut held: Vec<(NonNull<u8>, usize)> = Vec::new();
         for _ in 0..10_000 {
@@ -238,7 +245,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "given back twice")]
     fn nothing_is_given_back_twice() {
-        let region = Region::new(4 * PART).unwrap();
+        let region = Region::new(4 * PART, PART).unwrap();
         let part = region.take(PART).unwrap();
         region.give_back(part, PART);
         region.give_back(part, PART);
@@ -246,7 +253,7 @@ mod tests {
 
     #[test]
     fn there_may_be_no_such_region() {
-        assert!(Region::new(0).is_none());
-        assert!(Region::new(usize::MAX).is_none());
+        assert!(Region::new(0, PART).is_none());
+        assert!(Region::new(usize::MAX, PART).is_none());
     }
 }

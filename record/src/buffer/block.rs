@@ -1,19 +1,18 @@
-//! The memory below the handles: an allocation, and its way home to the pool.
+//! The memory below the handles: an allocation, and what it is charged.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc};
 use std::ptr::NonNull;
 use std::sync::{Arc, OnceLock};
 
-use super::PoolShared;
 use crate::budget::Charge;
-use crate::region::{PART_ALIGNMENT, Region};
+use crate::region::Region;
 
 /// Initialised, aligned memory, freed on drop.
 pub(super) struct Allocation {
     start: NonNull<u8>,
-    pub(super) layout: Layout,
+    layout: Layout,
     /// What it is a part of, if not of the heap.
-    pub(super) region: Option<Arc<Region>>,
+    region: Option<Arc<Region>>,
 }
 
 // SAFETY: an allocation is plain memory that no thread owns; who may touch which of its bytes
@@ -38,7 +37,7 @@ impl Allocation {
 
     /// `bytes` of a region, zeros or what was there before; nothing if it has no gap of that size.
     pub(super) fn part_of(region: &Arc<Region>, bytes: usize) -> Option<Allocation> {
-        let layout = Layout::from_size_align(bytes, PART_ALIGNMENT).ok()?;
+        let layout = Layout::from_size_align(bytes, region.alignment()).ok()?;
         Some(Allocation {
             start: region.take(bytes)?,
             layout,
@@ -49,7 +48,7 @@ impl Allocation {
 
 impl Drop for Allocation {
     fn drop(&mut self) {
-        // It is dropped by the last handle or by its free list, so nobody sees it.
+        // It is dropped by the last handle, so nobody sees it.
         match &self.region {
             Some(region) => region.give_back(self.start, self.layout.size()),
             // SAFETY: `start` came from `alloc_zeroed` with this layout and is freed only here.
@@ -58,56 +57,36 @@ impl Drop for Allocation {
     }
 }
 
-/// An allocation in use and the way home.
+/// An allocation in use.
 pub(super) struct Block {
-    /// Always there until drop, which takes it.
-    allocation: Option<Allocation>,
-    home: Option<Home>,
+    allocation: Allocation,
+    /// Released behind the memory, so that whoever gets it finds that free.
+    _charge: Option<Charge>,
     /// The CRC-32C of each whole piece from the first byte on that was summed when it was written.
     pub(super) sums: OnceLock<Box<[Option<u32>]>>,
 }
 
-/// Where an allocation goes when nobody has a part of it any more.
-pub(super) struct Home {
-    pub(super) pool: Arc<PoolShared>,
-    /// Released before the memory goes home, where it is idle and not in use.
-    pub(super) charge: Charge,
-}
-
 impl Block {
-    pub(super) fn new(allocation: Allocation, home: Option<Home>) -> Block {
+    pub(super) fn new(allocation: Allocation, charge: Option<Charge>) -> Block {
         Block {
-            allocation: Some(allocation),
-            home,
+            allocation,
+            _charge: charge,
             sums: OnceLock::new(),
         }
     }
 
-    pub(super) fn allocation(&self) -> &Allocation {
-        self.allocation
-            .as_ref()
-            .expect("only drop takes the allocation")
+    pub(super) fn size(&self) -> usize {
+        self.allocation.layout.size()
     }
 
-    pub(super) fn size(&self) -> usize {
-        self.allocation().layout.size()
+    pub(super) fn alignment(&self) -> usize {
+        self.allocation.layout.align()
     }
 
     /// The address of byte `at`.
     pub(super) fn at(&self, at: usize) -> NonNull<u8> {
-        let allocation = self.allocation();
-        assert!(at <= allocation.layout.size(), "outside of the allocation");
+        assert!(at <= self.size(), "outside of the allocation");
         // SAFETY: `at` is inside the allocation or one past its end, asserted above.
-        unsafe { allocation.start.add(at) }
-    }
-}
-
-impl Drop for Block {
-    fn drop(&mut self) {
-        if let (Some(allocation), Some(home)) = (self.allocation.take(), self.home.take()) {
-            let Home { pool, charge } = home;
-            drop(charge);
-            pool.put(allocation);
-        }
+        unsafe { self.allocation.start.add(at) }
     }
 }

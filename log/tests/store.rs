@@ -56,7 +56,23 @@ fn the_cache_gives_way_where_it_holds_requests() {
     gives_way(0);
 }
 
-fn gives_way(in_place_bytes: usize) {
+/// Memory for all that waits would never come: it is what waits that holds it.
+#[test]
+fn a_write_takes_less_where_memory_is_short() {
+    let pool = BufferPool::new(Budget::new(4 << 20), 4096);
+    let mut node = open_with_pool(&pool, crate::common::config());
+    let _others = pool.budget().charge((4 << 20) - (100 << 10)).unwrap();
+    let writes = (0..100).map(|_| {
+        let (write, entry) = (node.write_id(), node.next_entry(GROUP, 1, 30_000));
+        node.store.append(GROUP, write, &[entry]).unwrap();
+        write
+    });
+    let last = writes.last().unwrap();
+    node.idle();
+    assert!(node.is_persisted(GROUP, last));
+}
+
+fn open_with_pool(pool: &BufferPool, config: StoreConfig) -> Node<MemoryStorage> {
     let disk = MemoryDisk::new();
     format(&disk);
     let mut storage = MemoryStorage::new(&disk);
@@ -67,13 +83,18 @@ fn gives_way(in_place_bytes: usize) {
         crate::common::HALF_BYTES,
     )
     .unwrap();
+    let (mut node, _) = open_store_with(storage, pool.clone(), config, &directory, &[]).unwrap();
+    node.create(GROUP);
+    node
+}
+
+fn gives_way(in_place_bytes: usize) {
     let pool = BufferPool::new(Budget::new(4 << 20), 4096);
     let config = StoreConfig {
         in_place_bytes,
         ..crate::common::config()
     };
-    let (mut node, _) = open_store_with(storage, pool.clone(), config, &directory, &[]).unwrap();
-    node.create(GROUP);
+    let mut node = open_with_pool(&pool, config);
     let request = || {
         let mut request = pool.get(100_500).unwrap();
         request.put_zeros(500);

@@ -5,7 +5,6 @@ use std::ops::Range;
 use highwater_record::Buffer;
 
 use super::stage::BeginPlan;
-use crate::config::WRITE_BYTES_MAX;
 use crate::format::begin::Begin;
 use crate::format::frame::{FrameHeader, FrameKind, HEADER_LEN};
 use crate::ids::WriteId;
@@ -106,7 +105,8 @@ impl Gathered {
         }
     }
 
-    pub(super) fn has_room_for(&self, header: &FrameHeader) -> bool {
+    /// Whether an entry fits into the file, and into a write of `limit` bytes unless it is the first.
+    pub(super) fn has_room_for(&self, header: &FrameHeader, limit: usize) -> bool {
         let bytes = self.bytes_max + header.frame_len();
         let fits = u64_of(bytes) <= self.room;
         let holds_entry = self
@@ -114,7 +114,7 @@ impl Gathered {
             .iter()
             .any(|frame| frame.header.kind != FrameKind::Begin);
         let has_piece = header.lead == 0 || self.in_place < IN_PLACE_MAX;
-        fits && has_piece && (bytes <= WRITE_BYTES_MAX || !holds_entry)
+        fits && has_piece && (bytes <= limit || !holds_entry)
     }
 
     pub(super) fn push_begin(&mut self, begin: &Begin, salt: u64) {

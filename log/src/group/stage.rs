@@ -6,7 +6,7 @@ use highwater_record::{Buffer, Offset};
 
 use super::gathered::{Gathered, InPlace, pieces};
 use super::{Active, Group, InFlight};
-use crate::config::{BODY_BYTES_MAX, SNAPSHOT_BYTES_MAX, WRITE_BYTES_MAX};
+use crate::config::{BODY_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 use crate::entry::{Base, Entry, EntryKind, HardState, NewEntry, Position};
 use crate::error::{AppendError, CutError, HardStateError};
 use crate::format::begin::{Begin, EPOCHS_MAX, Reason};
@@ -567,8 +567,9 @@ impl Group {
     }
 
     /// How much memory the next write needs at most, for all but what it takes from where it lies:
-    /// whole blocks, and the first one with what is written of it already.
-    pub(crate) fn copied_bytes(&self, now: Duration, align: usize) -> usize {
+    /// whole blocks, and the first one with what is written of it already. `limit` is that of
+    /// [`gather`](Group::gather).
+    pub(crate) fn copied_bytes(&self, now: Duration, align: usize, limit: usize) -> usize {
         let begins = self.bytes_of_first_write(now).is_some();
         let (head, mut bytes, room) = match (&self.active, self.preparing.ready()) {
             (_, Some(prepared)) if begins => (0, self.begin_bytes(), prepared.room()),
@@ -580,7 +581,7 @@ impl Group {
         for staged in &self.staged {
             if let Staged::Entry { header, .. } = staged {
                 let next = bytes + header.frame_len();
-                let fits = u64_of(next) <= room && (next <= WRITE_BYTES_MAX || !holds_entry);
+                let fits = u64_of(next) <= room && (next <= limit || !holds_entry);
                 if !fits {
                     break;
                 }
@@ -605,8 +606,9 @@ impl Group {
         frame_len(begin)
     }
 
-    /// Gathers the next write. [`need`](Group::need) said that it can be made.
-    pub(crate) fn gather(&mut self, now: Duration, align: usize) -> Gathered {
+    /// Gathers the next write: up to `limit` bytes, or one larger entry. [`need`](Group::need) said that
+    /// it can be made.
+    pub(crate) fn gather(&mut self, now: Duration, align: usize, limit: usize) -> Gathered {
         let begin = self.next_begin(now);
         if begin.is_some() {
             self.close_active();
@@ -630,7 +632,7 @@ impl Group {
         let held_back = held_back.filter(|_| !mutant!(EntriesBeforeTerm));
         while let Some(Staged::Entry { write, header, .. }) = self.staged.front() {
             let must_wait = held_back.is_some_and(|journal| journal < *write);
-            if must_wait || !gathered.has_room_for(header) {
+            if must_wait || !gathered.has_room_for(header, limit) {
                 break;
             }
             let Some(Staged::Entry { header, body, .. }) = self.staged.pop_front() else {

@@ -7,6 +7,7 @@ use highwater_record::BufferMut;
 use super::again::{BUSY_RETRY, pause_after};
 use super::tail::Kept;
 use super::{Action, Store};
+use crate::config::WRITE_BYTES_MAX;
 use crate::event::Event;
 use crate::format::journal::GroupRecord;
 use crate::group::stage::Need;
@@ -53,13 +54,8 @@ impl<S: Storage> Store<S> {
     }
 
     fn submit_write(&mut self, group: GroupId) {
-        let state = self
-            .groups
-            .get_mut(&group)
-            .expect("the caller looked it up");
         let align = self.align;
-        let most = state.copied_bytes(self.now, align);
-        let Some(mut buffer) = self.buffer_for_write(most) else {
+        let Some((mut buffer, limit)) = self.buffer_for_write(group) else {
             self.wait_for(group, BUSY_RETRY);
             return;
         };
@@ -67,7 +63,7 @@ impl<S: Storage> Store<S> {
             .groups
             .get_mut(&group)
             .expect("the caller looked it up");
-        let gathered = state.gather(self.now, align);
+        let gathered = state.gather(self.now, align, limit);
         let active = state.active.as_mut().expect("a file was begun");
         let head = active.tail.len();
         buffer.extend_from_slice(&active.tail);
@@ -99,9 +95,22 @@ impl<S: Storage> Store<S> {
         self.submit(Action::Write(group, self.now), op);
     }
 
-    /// Memory for a write. What waits to be written is freed by nothing but its write, so the cache
-    /// gives way if there is none else.
-    fn buffer_for_write(&mut self, bytes: usize) -> Option<BufferMut> {
+    /// Memory for a group's next write, and how many bytes that may have. What waits to be written is
+    /// freed by nothing but its write. So where memory is short the cache gives way, and then the write
+    /// takes less, down to one entry.
+    fn buffer_for_write(&mut self, group: GroupId) -> Option<(BufferMut, usize)> {
+        let mut limit = WRITE_BYTES_MAX;
+        while limit >= self.align {
+            let bytes = self.groups[&group].copied_bytes(self.now, self.align, limit);
+            if let Some(buffer) = self.buffer_before_cache(bytes) {
+                return Some((buffer, limit));
+            }
+            limit /= 2;
+        }
+        None
+    }
+
+    fn buffer_before_cache(&mut self, bytes: usize) -> Option<BufferMut> {
         loop {
             match self.pool.get(bytes) {
                 Ok(buffer) => return Some(buffer),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_main};
-use highwater_net::kafka::{FrameReader, LENGTH_BYTES, ReadLimits};
+use highwater_net::kafka::{FrameReader, LENGTH_BYTES, ReadLimits, RequestMemory};
 use highwater_net::peer::{
     Lane, Peer, PeerConfig, PeerEndpoint, PeerEvent, PeerEvents, PeerTransport, SessionNumber,
 };
@@ -41,7 +41,7 @@ fn throughput(bytes: usize) -> Throughput {
 
 /// Off a stream that has it all at once.
 fn gathering(criterion: &mut Criterion) {
-    let (runtime, pool) = (runtime(), pool());
+    let (runtime, memory) = (runtime(), RequestMemory::new(pool(), 0));
     let mut group = criterion.benchmark_group("gather");
     for len in FRAMES {
         let prefix = i32::try_from(len).expect("a small frame").to_be_bytes();
@@ -52,7 +52,8 @@ fn gathering(criterion: &mut Criterion) {
             &stream,
             |bencher, stream| {
                 bencher.iter(|| {
-                    let mut reader = FrameReader::new(&black_box(stream)[..], pool.clone(), LIMITS);
+                    let mut reader =
+                        FrameReader::new(&black_box(stream)[..], memory.clone(), LIMITS);
                     let frame = runtime.block_on(reader.next());
                     frame.expect("within the limits").expect("one is there")
                 });

@@ -23,20 +23,36 @@ pub(crate) async fn reserve(
     others: usize,
     waits: &Counter,
 ) -> Result<BufferMut, NeverFits> {
-    let mut retry_after = RETRY_AFTER_MIN;
+    retry(waits, || try_reserve(pool, bytes, others).transpose()).await
+}
+
+/// The same if the budget has them now.
+pub(crate) fn try_reserve(
+    pool: &BufferPool,
+    bytes: usize,
+    others: usize,
+) -> Result<Option<BufferMut>, NeverFits> {
     let budget = pool.budget();
     let most = budget.limit().saturating_sub(others);
     if bytes > most {
         return Err(NeverFits);
     }
+    if budget.used().saturating_add(bytes) > most {
+        return Ok(None);
+    }
+    match pool.get(bytes) {
+        // Rounded up, it may be more than there is.
+        Err(exhausted) if exhausted.wanted > exhausted.limit => Err(NeverFits),
+        buffer => Ok(buffer.ok()),
+    }
+}
+
+/// Asks for memory until there is some.
+pub(crate) async fn retry<T>(waits: &Counter, ask: impl Fn() -> Option<T>) -> T {
+    let mut retry_after = RETRY_AFTER_MIN;
     loop {
-        if budget.used().saturating_add(bytes) <= most {
-            match pool.get(bytes) {
-                Ok(buffer) => return Ok(buffer),
-                // Rounded up, it may be more than there is.
-                Err(exhausted) if exhausted.wanted > exhausted.limit => return Err(NeverFits),
-                Err(_) => {}
-            }
+        if let Some(given) = ask() {
+            return given;
         }
         waits.add(1);
         tokio::time::sleep(retry_after).await;

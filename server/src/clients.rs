@@ -9,8 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_engine::kafka::REQUESTS_IN_FLIGHT_MAX;
 use highwater_engine::{ConnId, Input};
-use highwater_net::kafka::{ChunkWrite, FrameReader, ReadLimits};
-use highwater_record::BufferPool;
+use highwater_net::kafka::{ChunkWrite, FrameReader, ReadLimits, RequestMemory};
 use tokio::io::AsyncRead;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
@@ -87,7 +86,7 @@ impl Clients {
 /// What all connections of a listener have in common.
 #[derive(Debug, Clone)]
 pub(crate) struct Terms {
-    pub(crate) pool: BufferPool,
+    pub(crate) memory: RequestMemory,
     pub(crate) limits: ReadLimits,
 }
 
@@ -106,7 +105,7 @@ pub(crate) async fn serve<R, W>(
     let (answers, waiting) = mpsc::unbounded_channel();
     clients.open.borrow_mut().insert(conn, Client { answers });
     let in_flight = Rc::new(InFlight::default());
-    let reader = FrameReader::new(read, terms.pool, terms.limits);
+    let reader = FrameReader::new(read, terms.memory, terms.limits);
     tracing::debug!(conn = conn.0, %from, "client connected");
     let reason = tokio::select! {
         reason = read_requests(host, conn, reader, &in_flight) => reason,

@@ -22,7 +22,8 @@ use highwater_log::{
     Damage, Directory, Expected, JOURNAL_HALF_BYTES, OpenError, Recovered, Store, StoreConfig,
 };
 use highwater_net::kafka::{
-    Admission, AdmissionLimits, QuicListener, QuicListenerConfig, ReadLimits, TcpAcceptor, bind_tcp,
+    Admission, AdmissionLimits, QuicListener, QuicListenerConfig, ReadLimits, RequestMemory,
+    TcpAcceptor, bind_tcp,
 };
 use highwater_net::peer::{
     Peer, PeerConfig, PeerEndpoint, PeerTransport, StartError as PeersError,
@@ -133,6 +134,8 @@ pub(crate) struct Common {
     pub(crate) directory: Directory,
     pub(crate) data: Arc<DataDirectory>,
     pub(crate) pool: BufferPool,
+    /// What clients may take of the pool.
+    pub(crate) requests: RequestMemory,
     pub(crate) admission: Admission,
     pub(crate) mailboxes: Vec<Mailbox>,
     pub(crate) clock: Clock,
@@ -164,7 +167,9 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
     let pool = BufferPool::new(Budget::new(budget), data.alignment());
     let directory = open_identity(&config, &data, &pool, shards)?;
     report_directory(&directory);
+    let cache = usize::try_from(config.limits.tail_cache()).unwrap_or(usize::MAX);
     let common = Arc::new(Common {
+        requests: RequestMemory::new(pool.clone(), cache),
         mailboxes: (0..shards).map(|_| Mailbox::new()).collect(),
         seed: getrandom::u64().map_err(|error| StartError::System(error.to_string()))?,
         admission: Admission::new(admission_limits(&config)),
@@ -473,7 +478,7 @@ fn open_shard(common: &Arc<Common>, id: ShardId, sockets: Sockets) -> Result<Ope
         shard,
         mailboxes: common.mailboxes.clone(),
         terms: Terms {
-            pool: common.pool.clone(),
+            memory: common.requests.clone(),
             limits: ReadLimits {
                 frame_bytes_max: config.limits.request_bytes as usize,
                 idle: Duration::from_millis(config.limits.idle_ms),

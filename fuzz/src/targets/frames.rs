@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_net::kafka::{FrameReader, ReadError, ReadLimits};
+use highwater_net::kafka::{FrameReader, ReadError, ReadLimits, RequestMemory};
 use highwater_protocol::{FrameError, split_frame};
 use highwater_record::{Budget, BufferPool};
 use tokio::io::{AsyncRead, ReadBuf};
@@ -70,7 +70,8 @@ fn compare(seed: u8, stream: &[u8]) {
         rng: fastrand::Rng::with_seed(seed.into()),
     };
     let pool = BufferPool::new(Budget::new(2 * FRAME_BYTES_MAX), 4_096);
-    let mut reader = FrameReader::new(pieces, pool.clone(), limits);
+    let memory = RequestMemory::new(pool.clone(), 0);
+    let mut reader = FrameReader::new(pieces, memory, limits);
     let mut whole = BytesMut::from(stream);
     loop {
         let next = RUNTIME.with_borrow(|runtime| runtime.block_on(reader.next()));

@@ -5,33 +5,20 @@ use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use highwater_record::{Buffer, BufferMut, BufferPool};
+use highwater_record::{Buffer, BufferMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::tcp::{OwnedWriteHalf, WriteHalf};
 use tokio::time::timeout;
 
+use super::memory::{RequestMemory, Room};
 use crate::counter::Counter;
-use crate::memory::reserve;
 
 /// The bytes of a frame's length prefix.
 pub const LENGTH_BYTES: usize = 4;
 
-/// How much of a frame is read before more memory is taken on the word of its length, in bytes: as
-/// many clients as one address may have take a quarter of the usual budget with it, not all.
-const FIRST_BYTES: usize = 16 << 10;
-
 /// How much is read at once, in bytes, before it is summed: little enough to be in the processor's
 /// cache still.
 const READ_BYTES: usize = 128 << 10;
-
-/// How much memory is taken for the rest, as a multiple of what has come: a sender of nothing but
-/// lengths must not take the memory of those who send. What has come is copied then, once for
-/// frames up to 256 KiB, twice up to 4 MiB and three times above.
-const GROWTH: usize = 16;
-
-/// What part of the memory clients' frames leave to others: the log's writes, and peers, without
-/// whom nothing that clients wait for is done.
-const OTHERS_DIVISOR: usize = 8;
 
 /// How many chunks go out in one system call.
 const SLICES_MAX: usize = 64;
@@ -84,17 +71,17 @@ pub enum ReadError {
 #[derive(Debug)]
 pub struct FrameReader<R> {
     stream: R,
-    pool: BufferPool,
+    memory: RequestMemory,
     limits: ReadLimits,
     memory_waits: Counter,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// A reader whose frames lie in memory of `pool`.
-    pub fn new(stream: R, pool: BufferPool, limits: ReadLimits) -> Self {
+    /// A reader whose frames lie in `memory`.
+    pub fn new(stream: R, memory: RequestMemory, limits: ReadLimits) -> Self {
         Self {
             stream,
-            pool,
+            memory,
             limits,
             memory_waits: Counter::default(),
         }
@@ -126,29 +113,28 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         .await?;
         let length = self.check(i32::from_be_bytes(prefix))?;
         // Charged before the first byte is read.
-        let buffer = self.reserve(length.min(FIRST_BYTES)).await?;
+        let room = self.room(length, None).await?;
         let body = self
-            .in_time(async |reader| reader.read_growing(buffer, length).await)
+            .in_time(async |reader| reader.read_growing(room, length).await)
             .await?;
         Ok(Some(body.freeze()))
     }
 
     /// The body of a frame, into memory that grows with what comes. Whoever holds some and waits
-    /// for more does so within the frame's time: all could be waiting for one another.
+    /// for more does so within the frame's time.
     async fn read_growing(
         &mut self,
-        mut buffer: BufferMut,
+        mut room: Room,
         length: usize,
     ) -> Result<BufferMut, ReadError> {
         loop {
-            let until = length.min(buffer.capacity());
-            buffer = self.read_body(buffer, until).await?;
-            if until == length {
-                return Ok(buffer);
+            room.buffer = self.read_body(room.buffer, room.bytes).await?;
+            if room.bytes == length {
+                return Ok(room.buffer);
             }
-            let mut larger = self.reserve(length.min(until * GROWTH)).await?;
-            larger.begin_with(&buffer);
-            buffer = larger;
+            let mut larger = self.room(length, Some(&room)).await?;
+            larger.buffer.begin_with(&room.buffer);
+            room = larger;
         }
     }
 
@@ -189,13 +175,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Memory for a frame, as soon as the budget has it; nothing is read meanwhile.
-    async fn reserve(&self, length: usize) -> Result<BufferMut, ReadError> {
-        let limit = self.pool.budget().limit();
-        let others = limit / OTHERS_DIVISOR;
-        let buffer = reserve(&self.pool, length, others, &self.memory_waits).await;
-        buffer.map_err(|_| ReadError::TooLarge {
+    async fn room(&self, length: usize, full: Option<&Room>) -> Result<Room, ReadError> {
+        let room = self.memory.room(length, full, &self.memory_waits).await;
+        room.map_err(|_| ReadError::TooLarge {
             length,
-            limit: limit - others,
+            limit: self.memory.limit(),
         })
     }
 }
@@ -302,10 +286,13 @@ impl Unsent {
 
 #[cfg(test)]
 mod tests {
-    use highwater_record::Budget;
+    use futures_util::future::join_all;
+    use highwater_record::{Budget, BufferPool};
     use tokio::io::duplex;
 
+    use super::super::memory::{FIRST_BYTES, OTHERS_DIVISOR};
     use super::*;
+    use crate::memory::reserve;
 
     const LIMITS: ReadLimits = ReadLimits {
         frame_bytes_max: 64,
@@ -313,12 +300,12 @@ mod tests {
         frame: Duration::from_secs(5),
     };
 
-    fn pool() -> BufferPool {
-        BufferPool::new(Budget::new(1 << 20), 4096)
+    fn memory() -> RequestMemory {
+        RequestMemory::new(BufferPool::new(Budget::new(1 << 20), 4096), 0)
     }
 
     async fn read_all(bytes: &[u8]) -> (Vec<Vec<u8>>, Option<ReadError>) {
-        let mut reader = FrameReader::new(bytes, pool(), LIMITS);
+        let mut reader = FrameReader::new(bytes, memory(), LIMITS);
         let mut frames = Vec::new();
         loop {
             match reader.next().await {
@@ -360,7 +347,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_half_frame_does_not_hold_the_reader_for_ever() {
         let (mut sender, stream) = duplex(64);
-        let mut reader = FrameReader::new(stream, pool(), LIMITS);
+        let mut reader = FrameReader::new(stream, memory(), LIMITS);
         sender.write_all(b"\0\0\0\x02a").await.unwrap();
         assert!(matches!(reader.next().await, Err(ReadError::Slow(_))));
     }
@@ -368,7 +355,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silence_ends_after_the_idle_time() {
         let (_sender, stream) = duplex(64);
-        let mut reader = FrameReader::new(stream, pool(), LIMITS);
+        let mut reader = FrameReader::new(stream, memory(), LIMITS);
         assert!(matches!(reader.next().await, Err(ReadError::Idle(_))));
     }
 
@@ -377,7 +364,8 @@ mod tests {
         let budget = Budget::new(1 << 16);
         let pool = BufferPool::new(budget.clone(), 4096);
         let held = budget.charge(1 << 16).unwrap();
-        let mut reader = FrameReader::new(&b"\0\0\0\x02ab"[..], pool, LIMITS);
+        let memory = RequestMemory::new(pool, 0);
+        let mut reader = FrameReader::new(&b"\0\0\0\x02ab"[..], memory, LIMITS);
         let mut next = Box::pin(reader.next());
         // Longer than a frame may take: it is not the sender who is slow.
         let waiting = timeout(2 * LIMITS.frame, &mut next).await;
@@ -392,7 +380,8 @@ mod tests {
         let budget = Budget::new(8 << 20);
         let pool = BufferPool::new(budget.clone(), 4096);
         let held = budget.charge(7 << 20).unwrap();
-        let mut reader = FrameReader::new(&b"\0\0\0\x02ab"[..], pool.clone(), LIMITS);
+        let memory = RequestMemory::new(pool.clone(), 0);
+        let mut reader = FrameReader::new(&b"\0\0\0\x02ab"[..], memory, LIMITS);
         let mut next = Box::pin(reader.next());
         let waiting = timeout(Duration::from_secs(1), &mut next).await;
         assert!(waiting.is_err(), "the rest is not for clients");
@@ -411,7 +400,8 @@ mod tests {
         let budget = Budget::new(64 << 20);
         let pool = BufferPool::new(budget.clone(), 4096);
         let (mut sender, stream) = duplex(1 << 20);
-        let mut reader = FrameReader::new(stream, pool, limits);
+        let memory = RequestMemory::new(pool, 0);
+        let mut reader = FrameReader::new(stream, memory, limits);
         let body: Vec<u8> = (0..=u8::MAX).cycle().take(3 << 20).collect();
         let send = async {
             let length = u32::try_from(body.len()).unwrap();
@@ -440,9 +430,49 @@ mod tests {
         let held = budget.charge((1 << 20) - others - FIRST_BYTES).unwrap();
         let mut bytes = (200_u32 << 10).to_be_bytes().to_vec();
         bytes.resize(LENGTH_BYTES + (200 << 10), 1);
-        let mut reader = FrameReader::new(&bytes[..], pool, limits);
+        let memory = RequestMemory::new(pool, 0);
+        let mut reader = FrameReader::new(&bytes[..], memory, limits);
         assert!(matches!(reader.next().await, Err(ReadError::Slow(_))));
         assert_eq!(budget.used(), held.bytes());
+    }
+
+    /// All come a piece at a time, as over a network, and a cache has half of the memory.
+    async fn read_together(clients: usize, length: usize) {
+        const CACHE_BYTES: usize = 16 << 20;
+        let limits = ReadLimits {
+            frame_bytes_max: length,
+            frame: Duration::from_secs(60),
+            ..LIMITS
+        };
+        let budget = Budget::new(2 * CACHE_BYTES);
+        let _cache = budget.charge(CACHE_BYTES).unwrap();
+        let memory = RequestMemory::new(BufferPool::new(budget, 4096), CACHE_BYTES);
+        let mut frame = u32::try_from(length).unwrap().to_be_bytes().to_vec();
+        frame.resize(LENGTH_BYTES + length, 1);
+        let client = async |_| {
+            let (mut sender, stream) = duplex(FIRST_BYTES);
+            let mut reader = FrameReader::new(stream, memory.clone(), limits);
+            let send = async {
+                for piece in frame.chunks(FIRST_BYTES) {
+                    sender.write_all(piece).await.unwrap();
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            };
+            let read = async { assert_eq!(reader.next().await.unwrap().unwrap().len(), length) };
+            tokio::join!(send, read);
+        };
+        join_all((0..clients).map(client)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frames_that_begin_together_do_not_wait_for_one_another() {
+        read_together(100, 1 << 20).await;
+        read_together(1_000, 100_000).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frames_that_need_all_there_is_are_read_one_after_the_other() {
+        read_together(5, 6 << 20).await;
     }
 
     #[tokio::test]

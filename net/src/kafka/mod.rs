@@ -7,6 +7,7 @@
 mod admission;
 mod frame;
 mod guest;
+mod memory;
 mod quic;
 mod tcp;
 mod unacknowledged;
@@ -15,6 +16,7 @@ pub use admission::{Admission, AdmissionLimits, Permit, Refused};
 pub use frame::{
     ChunkWrite, FrameReader, LENGTH_BYTES, ReadError, ReadLimits, Unsent, write_chunks,
 };
+pub use memory::RequestMemory;
 pub use quic::{
     QuicConnectError, QuicConnection, QuicDialer, QuicListener, QuicListenerConfig, QuicReader,
     QuicStream, QuicWriter, STREAMS_PER_CONNECTION_MAX,

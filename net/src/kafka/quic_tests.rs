@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use highwater_record::{Budget, BufferPool};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::super::{AdmissionLimits, FrameReader, ReadLimits};
+use super::super::{AdmissionLimits, FrameReader, ReadLimits, RequestMemory};
 use super::*;
 use crate::ca::ClusterCa;
 use crate::identity::{ClusterId, Incarnation, NodeId, NodeIdentity};
@@ -78,8 +78,8 @@ fn limits(connections_max: usize) -> AdmissionLimits {
     }
 }
 
-fn pool() -> BufferPool {
-    BufferPool::new(Budget::new(64 << 20), 4096)
+fn memory() -> RequestMemory {
+    RequestMemory::new(BufferPool::new(Budget::new(64 << 20), 4096), 0)
 }
 
 fn frame(body: &[u8]) -> Vec<Bytes> {
@@ -89,7 +89,7 @@ fn frame(body: &[u8]) -> Vec<Bytes> {
 
 /// Answers each request with the same bytes.
 async fn echo(stream: QuicStream) {
-    let mut reader = FrameReader::new(stream.reader, pool(), LIMITS);
+    let mut reader = FrameReader::new(stream.reader, memory(), LIMITS);
     let mut writer = stream.writer;
     while let Ok(Some(request)) = reader.next().await {
         writer.write_chunks(frame(&request)).await.unwrap();
@@ -101,7 +101,7 @@ async fn accept(listener: &mut QuicListener) -> QuicStream {
 }
 
 async fn ask(stream: QuicStream, requests: &[Vec<u8>]) {
-    let mut reader = FrameReader::new(stream.reader, pool(), LIMITS);
+    let mut reader = FrameReader::new(stream.reader, memory(), LIMITS);
     let mut writer = stream.writer;
     let write = async {
         for request in requests {
@@ -152,7 +152,7 @@ async fn send_much(
     let request = vec![1; 1 << 20];
     let accept_and_read = async {
         let served = accept(listener).await;
-        let mut reader = FrameReader::new(served.reader, pool(), LIMITS);
+        let mut reader = FrameReader::new(served.reader, memory(), LIMITS);
         timeout(PATIENCE, reader.next()).await.unwrap().unwrap();
         reader
     };
@@ -277,7 +277,7 @@ async fn connections_and_streams_take_places_and_give_them_back() {
     // A third stream is one too many: reset.
     let mut third = connection.open().await.unwrap();
     third.writer.write_all(b"x").await.unwrap();
-    let mut reader = FrameReader::new(third.reader, pool(), LIMITS);
+    let mut reader = FrameReader::new(third.reader, memory(), LIMITS);
     assert!(timeout(PATIENCE, reader.next()).await.unwrap().is_err());
     // And so is a second connection.
     check_refused(world.dialer(), &mut listener, "localhost").await;
@@ -331,7 +331,7 @@ async fn a_closed_listener_tells_its_clients_and_frees_its_port() {
     let served = accept(&mut listener).await;
     drop(served);
     listener.close().await;
-    let mut reader = FrameReader::new(stream.reader, pool(), LIMITS);
+    let mut reader = FrameReader::new(stream.reader, memory(), LIMITS);
     assert!(!matches!(
         timeout(PATIENCE, reader.next()).await,
         Ok(Ok(Some(_)))
@@ -378,8 +378,9 @@ async fn lengths_that_lie_end_the_pipeline_not_the_listener() {
             .await
             .unwrap();
         let served = accept(&mut listener).await;
-        let pool = pool();
-        let mut reader = FrameReader::new(served.reader, pool.clone(), LIMITS);
+        let pool = BufferPool::new(Budget::new(64 << 20), 4096);
+        let memory = RequestMemory::new(pool.clone(), 0);
+        let mut reader = FrameReader::new(served.reader, memory, LIMITS);
         assert!(
             timeout(PATIENCE, reader.next()).await.unwrap().is_err(),
             "{length}"

@@ -16,8 +16,8 @@ use highwater_engine::{
 };
 use highwater_protocol::ErrorCode;
 use highwater_record::{
-    AppendError, BatchLimits, Buffer, Compression, Offset, RecordBatch, RecordBatchBuilder,
-    SealError, TopicPartition,
+    AppendError, BatchHeader, BatchLimits, Buffer, Compression, Offset, RecordBatch,
+    RecordBatchBuilder, SealError, TopicPartition,
 };
 use tokio::sync::oneshot;
 
@@ -182,7 +182,8 @@ impl Node {
     }
 
     /// Appends records to a partition that this node leads, as one batch, and ends when they are
-    /// on disk on a quorum. Gives the first one's offset; the others follow it.
+    /// on disk on a quorum. Gives the first one's offset; the others follow it. Calls that are under
+    /// way at the same time share writes, and may be appended in any order.
     ///
     /// # Errors
     /// [`NodeError`]. After [`NodeError::Indefinite`], and if the future is dropped, the records
@@ -192,8 +193,8 @@ impl Node {
         partition: &TopicPartition,
         records: &[NewRecord],
     ) -> Result<Offset, NodeError> {
-        let batch = build_batch(records, wall_ms())?;
         let group = self.locate(partition).await?;
+        let batch = self.charged(build_batch(records, wall_ms())?)?;
         let produce = Produce {
             batches: vec![batch],
         };
@@ -297,6 +298,18 @@ impl Node {
     pub fn failure(&self) -> Option<NodeError> {
         self.owner.reap();
         self.owner.failure()
+    }
+
+    /// Moves a batch into the node's memory, on the terms of any client's: it leaves the log what that
+    /// needs to write it. The copy is the caller's, whose cache has the bytes, and not the shard's.
+    fn charged(&self, Batch { bytes, header }: Batch) -> Result<Batch, NodeError> {
+        let busy = || NodeError::Busy("the memory budget is exhausted".to_owned());
+        let requests = &self.owner.common.requests;
+        let mut buffer = requests.try_get(bytes.len()).ok_or_else(busy)?;
+        buffer.extend_from_slice(&bytes);
+        buffer.sum_written();
+        let bytes = buffer.freeze();
+        Ok(Batch { bytes, header })
     }
 
     async fn fetch(
@@ -498,9 +511,7 @@ pub(crate) fn build_batch(records: &[NewRecord], now: i64) -> Result<Batch, Node
             .map_err(|error: AppendError| wrong(&error))?;
     }
     let bytes = builder.seal().map_err(|error: SealError| wrong(&error))?;
-    let limits = BatchLimits::consumer();
-    let parsed = RecordBatch::parse(&bytes, &limits).map_err(|error| wrong(&error))?;
-    let header = *parsed.header();
+    let header = BatchHeader::read(&bytes).map_err(|error| wrong(&error))?;
     Ok(Batch {
         bytes: Buffer::from(bytes),
         header,

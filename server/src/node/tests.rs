@@ -1,7 +1,8 @@
-//! How a node's threads end, which nobody sees from outside.
+//! What nobody sees of a node from outside: how its threads end, what it remembers, what it holds.
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use highwater_engine::CONTROLLER;
 use tempfile::TempDir;
 
@@ -12,7 +13,10 @@ use crate::setup::{CONFIG_FILE, ClusterPlan, ReservedPorts, make_cluster, reserv
 /// How often what is waited for is looked at.
 const POLL: Duration = Duration::from_millis(1);
 
-/// Three nodes of two shards each.
+/// Far more than anything takes.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Nodes of two shards each.
 struct Cluster {
     nodes: Vec<Node>,
     _ports: ReservedPorts,
@@ -20,9 +24,10 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start() -> Self {
-        let ports = reserve_ports(3).unwrap();
+    fn start(nodes: u32, options: &[(&str, &str)]) -> Self {
+        let ports = reserve_ports(nodes).unwrap();
         let plan = ClusterPlan {
+            nodes,
             base_port: ports.base(),
             ..ClusterPlan::default()
         };
@@ -32,6 +37,9 @@ impl Cluster {
             let mut layers = Layers::new();
             layers.file(&folder.join(CONFIG_FILE)).unwrap();
             layers.set("node.shards", "2").unwrap();
+            for (key, value) in options {
+                layers.set(key, value).unwrap();
+            }
             Node::start(layers.finish().unwrap()).unwrap()
         });
         Self {
@@ -51,7 +59,7 @@ impl Node {
 
 #[tokio::test]
 async fn shard_0_ends_last_since_it_speaks_for_the_others() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start(3, &[]);
     let partition = TopicPartition::new("flights", 0).unwrap();
     cluster.nodes[0]
         .ensure_topic("flights", 1, &[])
@@ -74,4 +82,33 @@ async fn shard_0_ends_last_since_it_speaks_for_the_others() {
     }
     assert!(mailboxes[1].is_closed(), "its successor was not told");
     stopped.join().unwrap().unwrap();
+}
+
+/// Only its write frees what was appended, and that needs memory, too.
+#[tokio::test]
+async fn appends_beyond_the_budget_are_refused_and_the_others_written() {
+    const PARTITIONS: u32 = 2;
+    let options = [
+        ("limits.memory_bytes", "8388608"),
+        ("limits.request_bytes", "2097152"),
+    ];
+    let cluster = Cluster::start(1, &options);
+    let node = &cluster.nodes[0];
+    node.ensure_topic("flights", PARTITIONS, &[]).await.unwrap();
+    let records = [NewRecord::new("UA", vec![7; 30_000])];
+    let append = async |number| {
+        let partition = TopicPartition::new("flights", number % PARTITIONS).unwrap();
+        node.append(&partition, &records).await
+    };
+    for _ in 0..5 {
+        let all = tokio::time::timeout(PATIENCE, join_all((0..2_000).map(append)));
+        let results = all.await.expect("each is answered");
+        assert!(results.iter().any(Result::is_ok));
+        for result in results {
+            assert!(
+                matches!(result, Ok(_) | Err(NodeError::Busy(_))),
+                "{result:?}"
+            );
+        }
+    }
 }

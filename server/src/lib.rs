@@ -41,6 +41,7 @@ mod mixed;
 mod node;
 pub mod offline;
 mod peers;
+mod places;
 pub mod setup;
 mod start;
 #[cfg(feature = "testing")]

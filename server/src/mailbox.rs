@@ -9,6 +9,8 @@ use highwater_net::peer::PeerCounters;
 use highwater_record::{Buffer, TopicPartition};
 use tokio::sync::{Notify, oneshot};
 
+use crate::places::Located;
+
 /// One thing said to a shard's thread.
 #[derive(Debug)]
 pub(crate) enum Mail {
@@ -89,15 +91,6 @@ pub(crate) struct ThreadReport {
     pub(crate) shard: ShardReport,
     /// Those of the links to the peers, from shard 0.
     pub(crate) peers: Option<PeerCounters>,
-}
-
-/// Where a partition is, as the cluster has decided.
-#[derive(Debug)]
-pub(crate) struct Located {
-    /// Its group.
-    pub(crate) group: GroupId,
-    /// The nodes that have a replica of it.
-    pub(crate) replicas: Vec<NodeId>,
 }
 
 /// More mail than this waits at its sender, save what ends the thread.

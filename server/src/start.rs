@@ -42,6 +42,7 @@ use crate::config::{self, Config, ConfigError, StorageChoice};
 use crate::mailbox::{Mail, Mailbox};
 use crate::metrics;
 use crate::peers::{Peers, outbox_limits, window_bytes};
+use crate::places::Places;
 use crate::thread::{Clock, Ended, Parts, Thread};
 use crate::wall_clock;
 
@@ -138,6 +139,7 @@ pub(crate) struct Common {
     pub(crate) requests: RequestMemory,
     pub(crate) admission: Admission,
     pub(crate) mailboxes: Vec<Mailbox>,
+    pub(crate) places: Places,
     pub(crate) clock: Clock,
     pub(crate) kafka: SocketAddr,
     pub(crate) metrics: SocketAddr,
@@ -173,6 +175,7 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
         mailboxes: (0..shards).map(|_| Mailbox::new()).collect(),
         seed: getrandom::u64().map_err(|error| StartError::System(error.to_string()))?,
         admission: Admission::new(admission_limits(&config)),
+        places: Places::default(),
         clock: Clock::start(),
         last_known_wall_ms: wall_clock::read(&wall_clock::path(&config)),
         config,
@@ -477,6 +480,7 @@ fn open_shard(common: &Arc<Common>, id: ShardId, sockets: Sockets) -> Result<Ope
         clock: common.clock,
         shard,
         mailboxes: common.mailboxes.clone(),
+        places: (id.0 == 0).then(|| common.places.clone()),
         terms: Terms {
             memory: common.requests.clone(),
             limits: ReadLimits {

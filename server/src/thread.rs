@@ -23,7 +23,7 @@ use highwater_engine::{
 };
 use highwater_log::storage::Storage;
 use highwater_net::kafka::{Admission, QuicListener, TcpAcceptor};
-use highwater_record::Buffer;
+use highwater_record::{Buffer, TopicPartition};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, oneshot};
@@ -31,8 +31,9 @@ use tokio::task::yield_now;
 
 use crate::bulk::BulkSender;
 use crate::clients::{Clients, Host, Terms, serve};
-use crate::mailbox::{Located, Mail, Mailbox, NotTaken, ThreadReport};
+use crate::mailbox::{Mail, Mailbox, NotTaken, ThreadReport};
 use crate::peers::Peers;
+use crate::places::{Located, Places};
 
 /// How much mail is taken before the next turn.
 const MAIL_PER_TURN_MAX: usize = 256;
@@ -101,6 +102,8 @@ pub(crate) struct Thread<S: Storage> {
     pub(crate) admission: Admission,
     /// The links, on shard 0.
     pub(crate) peers: Option<Peers>,
+    /// On shard 0.
+    places: Option<Places>,
     bulk: BulkSender,
     state: RefCell<State>,
     wake: Notify,
@@ -151,6 +154,7 @@ pub(crate) struct Parts<S: Storage> {
     pub(crate) terms: Terms,
     pub(crate) admission: Admission,
     pub(crate) peers: Option<Peers>,
+    pub(crate) places: Option<Places>,
     pub(crate) bulk: BulkSender,
 }
 
@@ -166,6 +170,7 @@ impl<S: Storage + 'static> Thread<S> {
             terms: parts.terms,
             admission: parts.admission,
             peers: parts.peers,
+            places: parts.places,
             bulk: parts.bulk,
             state: RefCell::default(),
             wake: Notify::new(),
@@ -244,7 +249,7 @@ impl<S: Storage + 'static> Thread<S> {
             if let Some(peers) = &self.peers {
                 peers.drain(&*self);
             }
-            let turn = self.shard.borrow_mut().turn(self.clock.now());
+            let turn = self.turn();
             self.deliver();
             self.tell_of_replicas();
             self.offer_held();
@@ -260,6 +265,18 @@ impl<S: Storage + 'static> Thread<S> {
                 self.sleep(&turn, &disk).await;
             }
         }
+    }
+
+    fn turn(&self) -> Turn {
+        let mut shard = self.shard.borrow_mut();
+        let applied = shard.service().cluster().controller().applied();
+        let turn = shard.turn(self.clock.now());
+        if let Some(places) = &self.places
+            && shard.service().cluster().controller().applied() != applied
+        {
+            places.forget_all();
+        }
+        turn
     }
 
     /// Waits until there is something to do.
@@ -327,16 +344,8 @@ impl<S: Storage + 'static> Thread<S> {
                 self.shard.borrow_mut().push(Input::Request { conn, frame });
             }
             Mail::Locate { partition, reply } => {
-                let shard = self.shard.borrow();
-                let controller = shard.service().cluster().controller();
-                let topic = controller.topic(partition.topic.as_ref());
-                let index = i32::try_from(partition.partition).unwrap_or(-1);
-                let place = topic.and_then(|topic| topic.partition(index));
                 // Whoever asked may have left.
-                let _ = reply.send(place.map(|place| Located {
-                    group: place.group,
-                    replicas: place.replicas.clone(),
-                }));
+                let _ = reply.send(self.locate(partition));
             }
             Mail::AwaitReplica { group, reply } => state.awaiting.push((group, reply)),
             Mail::Count { reply } => {
@@ -363,6 +372,21 @@ impl<S: Storage + 'static> Thread<S> {
             }
             Mail::Abort => state.ended = Some(Ended::Stopped),
         }
+    }
+
+    fn locate(&self, partition: TopicPartition) -> Option<Located> {
+        let shard = self.shard.borrow();
+        let controller = shard.service().cluster().controller();
+        let topic = controller.topic(partition.topic.as_ref())?;
+        let place = topic.partition(i32::try_from(partition.partition).ok()?)?;
+        let located = Located {
+            group: place.group,
+            replicas: place.replicas.as_slice().into(),
+        };
+        if let Some(places) = &self.places {
+            places.remember(partition, located.clone());
+        }
+        Some(located)
     }
 
     /// Gives what the turn has put out to whom it is for.

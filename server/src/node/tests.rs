@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_engine::CONTROLLER;
+use highwater_protocol::messages::{DeleteTopicState, DeleteTopicsRequest, StrBytes};
 use tempfile::TempDir;
 
 use super::*;
@@ -110,5 +111,25 @@ async fn appends_beyond_the_budget_are_refused_and_the_others_written() {
                 "{result:?}"
             );
         }
+    }
+}
+
+#[tokio::test]
+async fn a_topic_that_is_made_anew_is_not_taken_for_the_old_one() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    let partition = TopicPartition::new("flights", 0).unwrap();
+    let records = [NewRecord::new("UA", "1545")];
+    let name = StrBytes::from_static_str("flights").into();
+    let delete = DeleteTopicsRequest::default()
+        .with_topics(vec![DeleteTopicState::default().with_name(Some(name))])
+        .with_timeout_ms(60_000);
+    for _ in 0..2 {
+        node.ensure_topic("flights", 1, &[]).await.unwrap();
+        assert_eq!(node.append(&partition, &records).await, Ok(Offset::ZERO));
+        let answer = node.request(&delete).await.unwrap();
+        assert_eq!(answer.responses[0].error_code, 0);
+        let refused = node.append(&partition, &records).await;
+        assert_eq!(refused, Err(NodeError::NotFound(partition.clone())));
     }
 }

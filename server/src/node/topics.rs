@@ -14,7 +14,8 @@ use highwater_record::{Buffer, Offset, TopicName, TopicPartition};
 use tokio::sync::oneshot;
 
 use super::{Node, NodeError};
-use crate::mailbox::{Located, Mail, pause};
+use crate::mailbox::{Mail, pause};
+use crate::places::Located;
 
 /// How long one attempt to create a topic may take.
 const CREATE_TIMEOUT_MS: i32 = 30_000;
@@ -140,6 +141,9 @@ impl Node {
     }
 
     async fn located(&self, partition: &TopicPartition) -> Result<Option<Located>, NodeError> {
+        if let Some(located) = self.owner.common.places.get(partition) {
+            return Ok(Some(located));
+        }
         let (reply, answer) = oneshot::channel();
         let mail = Mail::Locate {
             partition: partition.clone(),
@@ -162,7 +166,7 @@ impl Node {
     }
 
     /// A Kafka request of the process itself, in its highest version.
-    async fn request<R: Call>(&self, request: &R) -> Result<R::Answer, NodeError> {
+    pub(super) async fn request<R: Call>(&self, request: &R) -> Result<R::Answer, NodeError> {
         let header = RequestHeader {
             key: R::KEY,
             version: R::KEY.versions().max,

@@ -30,6 +30,7 @@ use highwater_net::peer::{
 };
 use highwater_net::{
     Boot, Credentials, Incarnation, ListenerTls, NodeIdentity, PeerTls, PemError, TlsError, Trust,
+    UDP_RECEIVE_BYTES_WANTED, udp_receive_bytes,
 };
 use highwater_record::{Budget, BufferPool, let_allocator_keep};
 use rustix::process::{Resource, getrlimit};
@@ -686,6 +687,18 @@ fn kafka_config(common: &Common, shard: ShardId) -> KafkaConfig {
     }
 }
 
+fn report_udp_buffers() {
+    if let Ok(bytes) = udp_receive_bytes()
+        && bytes < UDP_RECEIVE_BYTES_WANTED
+    {
+        tracing::warn!(
+            bytes,
+            "UDP receive buffers are small, so QUIC loses packets at full load: \
+             sysctl net.core.rmem_max={UDP_RECEIVE_BYTES_WANTED}"
+        );
+    }
+}
+
 fn open_peers(common: &Common) -> Result<Peers, StartError> {
     let config = &common.config;
     let trust = Trust::read(&config.tls.ca)?;
@@ -717,6 +730,9 @@ fn open_peers(common: &Common) -> Result<Peers, StartError> {
     };
     settings.datagrams = config.quic.datagrams();
     let transport = settings.transport;
+    if transport == PeerTransport::Quic && config.cluster.nodes.len() > 1 {
+        report_udp_buffers();
+    }
     let (endpoint, events) = PeerEndpoint::start(settings, tls)?;
     Ok(Peers::new(endpoint, transport, events))
 }

@@ -57,6 +57,10 @@ const DATAGRAM_BYTES_MAX: u16 = 65_527;
 /// Asked of the kernel, which gives what its administrator allows.
 const SOCKET_BUFFER_BYTES: usize = 8 << 20;
 
+/// With less, a UDP socket drops much of what comes at full load while its thread does something else
+/// (`docs/performance.md`, "Whose loop drives QUIC"). In bytes, as `net.core.rmem_max` counts them.
+pub const UDP_RECEIVE_BYTES_WANTED: usize = 4 << 20;
+
 /// Where the round-trip estimate starts: a local network's, not the Internet's 333 ms, which
 /// would make the first lost packet cost a second.
 const INITIAL_RTT: Duration = Duration::from_millis(1);
@@ -253,6 +257,19 @@ pub(crate) fn endpoint(
 /// The runtime's time, which tests can stop.
 fn now() -> Instant {
     tokio::time::Instant::now().into_std()
+}
+
+/// How large a receive buffer the system gives to QUIC's sockets, in bytes as `net.core.rmem_max` counts
+/// them.
+///
+/// # Errors
+///
+/// If no socket can be opened.
+pub fn udp_receive_bytes() -> io::Result<usize> {
+    let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP))?;
+    socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
+    // Linux doubles it, for its own accounts (socket(7)).
+    Ok(socket.recv_buffer_size()? / 2)
 }
 
 fn socket(listen: SocketAddr) -> io::Result<UdpSocket> {

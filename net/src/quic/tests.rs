@@ -262,3 +262,13 @@ fn the_path_goes_by_the_address() {
         assert_eq!(small.path_to(address.parse().unwrap()), path, "{address}");
     }
 }
+
+#[test]
+fn the_receive_buffer_is_told_as_the_system_counts_it() {
+    let Ok(allowed) = std::fs::read_to_string("/proc/sys/net/core/rmem_max") else {
+        // A network namespace of an older kernel does not show it.
+        return;
+    };
+    let expected = SOCKET_BUFFER_BYTES.min(allowed.trim().parse().unwrap());
+    assert_eq!(udp_receive_bytes().unwrap(), expected);
+}

@@ -36,6 +36,7 @@ pub struct StoreConfig {
     pub tail_cache_bytes: usize,
     /// From how many bytes on the disk takes a body from where it lies in memory, if it can. Smaller ones
     /// are copied, one behind the other: their ends and the zeros before them would be too much of them.
+    /// That is done as soon as so many bytes of them wait for a write to end.
     pub in_place_bytes: usize,
     /// Whether sealed files are read from mappings; otherwise by direct reads. While writes go on, the first
     /// reader of a file of 16 MiB or more reads directly either way.

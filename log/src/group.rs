@@ -7,6 +7,7 @@ pub(crate) mod gathered;
 pub(crate) mod marks;
 pub(crate) mod segment;
 pub(crate) mod stage;
+pub(crate) mod write;
 pub(crate) mod writes;
 pub(crate) mod written;
 
@@ -22,13 +23,14 @@ use crate::format::frame::frame_len;
 use crate::format::journal::{GroupRecord, QuarantineRecord, SyncedPosition};
 use crate::ids::{GroupId, LogIndex, Sequence, WriteId};
 use crate::prepare::{Preparing, Spare};
-use crate::storage::{FileId, Op};
+use crate::storage::FileId;
 use crate::store::tail::Shared;
 use cache::EntryCache;
 use epochs::Epochs;
 use marks::Marks;
 use segment::Segment;
-use stage::{BeginPlan, Staged};
+use stage::Staged;
+use write::Write;
 use writes::Writes;
 use written::WrittenSums;
 
@@ -44,7 +46,7 @@ pub(crate) struct Group {
     pub(crate) log_start_offset: Offset,
     /// The end of the log, staged entries included.
     pub(crate) end: Position,
-    /// The end of what was handed to the disk.
+    /// The end of what is laid out in writes.
     pub(crate) submitted: Position,
     /// The last entry that is durable together with all before it.
     pub(crate) synced: LogIndex,
@@ -70,7 +72,10 @@ pub(crate) struct Group {
     /// Since when there is something to write and no file to write it to.
     pub(crate) waits_since: Option<Duration>,
     pub(crate) staged: VecDeque<Staged>,
-    pub(crate) in_flight: Option<Box<InFlight>>,
+    pub(crate) in_flight: Option<Box<Write>>,
+    /// The write behind that one, as far as it is laid out. Nothing is taken back of it: to cuts and bases it
+    /// is on its way, too.
+    pub(crate) next: Option<Box<Write>>,
     pub(crate) writes: Writes,
     /// Through where the log is synced, and in which file: what the journal is told.
     pub(crate) position: Option<SyncedPosition>,
@@ -139,50 +144,6 @@ pub(crate) struct Active {
     pub(crate) begun_at: Duration,
 }
 
-/// The write that is on its way to the disk: at most one a group.
-#[derive(Debug)]
-pub(crate) struct InFlight {
-    /// The file.
-    pub(crate) sequence: Sequence,
-    /// The oldest write id that it holds anything of.
-    pub(crate) first_write: WriteId,
-    /// The end of the log once it is durable; a cut lowers it, a base voids it.
-    pub(crate) through: Option<Position>,
-    /// The `begin` in it, if it is a file's first write.
-    pub(crate) begin: Option<BeginPlan>,
-    /// How many bytes of entries it holds.
-    pub(crate) body_bytes: usize,
-    /// How many bytes of memory it takes up alone.
-    pub(crate) buffer_bytes: usize,
-    /// Memory that it shares with others, since its entries lie where they came to.
-    pub(crate) shared: Vec<Shared>,
-    /// What to write, in its pieces, kept in case that there is no room at the first try.
-    pub(crate) data: Vec<Buffer>,
-    pub(crate) file: FileId,
-    pub(crate) offset: u64,
-    /// Whether it found no room and waits to be tried again.
-    pub(crate) again: bool,
-}
-
-impl InFlight {
-    /// What the disk is asked for.
-    pub(crate) fn op(&self) -> Op {
-        let (file, offset) = (self.file, self.offset);
-        match &self.data[..] {
-            [data] => Op::Write {
-                file,
-                offset,
-                data: data.clone(),
-            },
-            pieces => Op::Gather {
-                file,
-                offset,
-                pieces: pieces.to_vec(),
-            },
-        }
-    }
-}
-
 impl Group {
     /// A group that has never been written.
     pub(crate) fn new(id: GroupId, config: GroupConfig) -> Group {
@@ -217,6 +178,7 @@ impl Group {
             waits_since: None,
             staged: VecDeque::new(),
             in_flight: None,
+            next: None,
             writes: Writes::default(),
             position: None,
             idle_since: Duration::ZERO,
@@ -293,9 +255,9 @@ impl Group {
 
     /// The oldest write of the log that is not durable.
     fn log_front(&self) -> Option<WriteId> {
-        let in_flight = self.in_flight.as_ref().map(|write| write.first_write);
-        let in_flight = in_flight.filter(|_| !mutant!(AckBeforeWrite));
-        in_flight.or_else(|| self.staged.front().map(Staged::first_write))
+        let in_flight = self.in_flight.as_ref().filter(|_| !mutant!(AckBeforeWrite));
+        let laid_out = in_flight.or(self.next.as_ref()).map(|it| it.first_write);
+        laid_out.or_else(|| self.staged.front().map(Staged::first_write))
     }
 
     /// The highest write that is newly persisted.
@@ -313,7 +275,7 @@ impl Group {
 
     /// Whether nothing is staged or on its way.
     pub(crate) fn is_idle(&self) -> bool {
-        self.in_flight.is_none() && self.staged.is_empty()
+        self.in_flight.is_none() && self.next.is_none() && self.staged.is_empty()
     }
 
     /// Gives back the room for what is written next: thousands of groups may be idle at a time.

@@ -9,6 +9,7 @@ mod crash;
 mod crash_images;
 mod crash_table;
 mod inspect;
+mod next_write;
 mod quarantine;
 mod reads;
 mod recycling;

@@ -8,7 +8,6 @@ use super::stage::BeginPlan;
 use crate::format::begin::Begin;
 use crate::format::frame::{FrameHeader, FrameKind, HEADER_LEN};
 use crate::ids::WriteId;
-use crate::storage::PIECES_MAX;
 
 /// Frames that go to the disk in one write.
 #[derive(Debug)]
@@ -23,8 +22,8 @@ pub(crate) struct Gathered {
     bytes: usize,
     /// How many they would, each with the longest lead: what the memory for them was counted by.
     bytes_max: usize,
-    /// How many bodies were to be written from where they lie.
-    in_place: usize,
+    /// How many more bodies may be written from where they lie.
+    in_place_left: usize,
     pub(super) begin: Option<BeginPlan>,
 }
 
@@ -72,9 +71,9 @@ impl InPlace {
     }
 }
 
-/// How many bodies of one write are taken from where they lie: each is a piece, and there is one before
-/// it and one behind the last.
-const IN_PLACE_MAX: usize = (PIECES_MAX - 1) / 2;
+/// How many pieces one entry makes at most: its body, if that is taken from where it lies, one before it
+/// and one behind. The last of these is the first of the next entry.
+pub(super) const PIECES_OF_ENTRY: usize = 3;
 
 /// A write in its pieces.
 pub(super) fn pieces(copied: &Buffer, in_place: &[(usize, Buffer)]) -> Vec<Buffer> {
@@ -91,8 +90,9 @@ pub(super) fn pieces(copied: &Buffer, in_place: &[(usize, Buffer)]) -> Vec<Buffe
 }
 
 impl Gathered {
-    /// Without a frame, for a file that is written from `start` on and has so much room.
-    pub(super) fn new(first_write: WriteId, start: u64, room: u64) -> Gathered {
+    /// Without a frame, for a file that is written from `start` on and has so much room, in so many
+    /// pieces at most.
+    pub(super) fn new(first_write: WriteId, start: u64, room: u64, pieces: usize) -> Gathered {
         Gathered {
             first_write,
             start,
@@ -100,7 +100,7 @@ impl Gathered {
             frames: Vec::new(),
             bytes: 0,
             bytes_max: 0,
-            in_place: 0,
+            in_place_left: (pieces - 1) / (PIECES_OF_ENTRY - 1),
             begin: None,
         }
     }
@@ -113,7 +113,7 @@ impl Gathered {
             .frames
             .iter()
             .any(|frame| frame.header.kind != FrameKind::Begin);
-        let has_piece = header.lead == 0 || self.in_place < IN_PLACE_MAX;
+        let has_piece = header.lead == 0 || self.in_place_left > 0;
         fits && has_piece && (bytes <= limit || !holds_entry)
     }
 
@@ -137,7 +137,7 @@ impl Gathered {
     /// as far behind a block's boundary as in memory.
     pub(super) fn push_in_place(&mut self, mut header: FrameHeader, body: Buffer, align: usize) {
         self.bytes_max += header.frame_len();
-        self.in_place += 1;
+        self.in_place_left -= 1;
         let in_memory = body.misalignment(align).expect("that was asked before");
         let at = (self.start + u64_of(self.bytes)) % u64_of(align);
         let at = usize::try_from(at).expect("less than a block");
@@ -163,11 +163,6 @@ impl Gathered {
             .iter()
             .filter(|frame| frame.header.kind.entry().is_some());
         u64_of(entries.count())
-    }
-
-    /// Whether the write begins a file.
-    pub(crate) const fn begins_file(&self) -> bool {
-        self.begin.is_some()
     }
 }
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use highwater_record::{Buffer, Offset};
 
-use super::gathered::{Gathered, InPlace, pieces};
-use super::{Active, Group, InFlight};
-use crate::config::{BODY_BYTES_MAX, SNAPSHOT_BYTES_MAX};
+use super::gathered::{Gathered, InPlace, PIECES_OF_ENTRY, pieces};
+use super::write::Write;
+use super::{Active, Group};
+use crate::config::{BODY_BYTES_MAX, SNAPSHOT_BYTES_MAX, WRITE_BYTES_MAX};
 use crate::entry::{Base, Entry, EntryKind, HardState, NewEntry, Position};
 use crate::error::{AppendError, CutError, HardStateError};
 use crate::format::begin::{Begin, EPOCHS_MAX, Reason};
@@ -18,6 +19,7 @@ use crate::ids::{LogIndex, Sequence, Term, WriteId};
 use crate::points::Points;
 use crate::prepare::{ASKED_AHEAD, IDLE_AFTER, Prepared};
 use crate::scan::{position_after, timestamp_of};
+use crate::storage::PIECES_MAX;
 use crate::store::tail::Shared;
 
 /// Something that waits for its write.
@@ -293,8 +295,8 @@ impl Group {
         let first_write = replaced.first_write.unwrap_or(write);
         let mut hides = replaced.hides;
         hides.extend(self.leave_segments(0));
-        if let Some(in_flight) = &mut self.in_flight {
-            in_flight.through = None;
+        for write in self.in_flight.iter_mut().chain(&mut self.next) {
+            write.through = None;
         }
         self.position = None;
         self.synced = LogIndex::ZERO;
@@ -331,6 +333,7 @@ impl Group {
     pub(crate) fn forget_staged(&mut self) {
         let Unstaged { hides, .. } = self.unstage_from(LogIndex::ZERO);
         self.unused.extend(hides);
+        self.next = None;
     }
 
     /// Where the entry before `first` ends, if that is known: not in a hole.
@@ -406,13 +409,11 @@ impl Group {
         if let Some(position) = &mut self.position {
             position.index = position.index.min(before.before.index);
         }
-        if let Some(through) = self
-            .in_flight
-            .as_mut()
-            .and_then(|write| write.through.as_mut())
-            && through.before.index >= first
-        {
-            *through = *before;
+        let writes = self.in_flight.iter_mut().chain(&mut self.next);
+        for through in writes.filter_map(|write| write.through.as_mut()) {
+            if through.before.index >= first {
+                *through = *before;
+            }
         }
         self.holes.retain(|&(hole, _)| hole < first);
         if let Some((_, last)) = self.holes.last_mut() {
@@ -469,12 +470,14 @@ fn check_base(base: &Base) -> Result<(), CutError> {
 impl Group {
     /// What the disk is to be asked for.
     pub(crate) fn need(&self, now: Duration, align: u64) -> Need {
-        let Some(front) = self.staged.front().filter(|_| self.in_flight.is_none()) else {
+        if self.in_flight.is_some() {
             return Need::Nothing;
-        };
-        let held_back = self.writes.journal_front();
-        let held_back = held_back.filter(|_| !mutant!(EntriesBeforeTerm));
-        if held_back.is_some_and(|journal| journal < front.write()) {
+        }
+        if self.next.is_some() {
+            return Need::Write;
+        }
+        let front = self.staged.front();
+        if front.is_none_or(|front| self.is_held_back(front.write())) {
             return Need::Nothing;
         }
         let Some(first_write) = self.bytes_of_first_write(now) else {
@@ -484,6 +487,45 @@ impl Group {
             Some(next) if next.room() >= first_write && next.may_be_written() => Need::Write,
             _ => Need::File(first_write.next_multiple_of(align)),
         }
+    }
+
+    /// Whether promises that came before it are not durable yet.
+    fn is_held_back(&self, write: WriteId) -> bool {
+        let journal = self.writes.journal_front();
+        journal.is_some_and(|journal| journal < write) && !mutant!(EntriesBeforeTerm)
+    }
+
+    /// Whether bodies that have to be copied wait behind the write in flight, so many bytes at least, and
+    /// the next write can take them already.
+    pub(crate) fn has_much_to_copy(&self, now: Duration, bytes_min: usize) -> bool {
+        let (Some(in_flight), Some(Staged::Entry { header, .. })) =
+            (&self.in_flight, self.staged.front())
+        else {
+            return false;
+        };
+        let laid_out = in_flight.body_bytes + self.next.as_ref().map_or(0, |it| it.body_bytes);
+        header.lead == 0 && self.unsynced_bytes - laid_out >= bytes_min && self.next_takes_more(now)
+    }
+
+    /// Whether the first of what is staged may follow what is laid out, in the same file and in the next
+    /// write.
+    pub(crate) fn next_takes_more(&self, now: Duration) -> bool {
+        let Some(Staged::Entry { write, header, .. }) = self.staged.front() else {
+            return false;
+        };
+        header.frame_len() <= self.bytes_left()
+            && PIECES_OF_ENTRY <= self.pieces_left()
+            && !self.is_held_back(*write)
+            && self.bytes_of_first_write(now).is_none()
+    }
+
+    /// How many more bytes the next write may have.
+    pub(crate) fn bytes_left(&self) -> usize {
+        WRITE_BYTES_MAX.saturating_sub(self.next.as_ref().map_or(0, |it| it.bytes()))
+    }
+
+    fn pieces_left(&self) -> usize {
+        PIECES_MAX - self.next.as_ref().map_or(0, |it| it.data.len())
     }
 
     /// How many bytes the next write needs at least behind a new file's identity; nothing if
@@ -606,8 +648,8 @@ impl Group {
         frame_len(begin)
     }
 
-    /// Gathers the next write: up to `limit` bytes, or one larger entry. [`need`](Group::need) said that
-    /// it can be made.
+    /// Gathers frames for the next write: up to `limit` bytes, or one larger entry. [`need`](Group::need)
+    /// said that it can be made, or [`next_takes_more`](Group::next_takes_more) that it can go on.
     pub(crate) fn gather(&mut self, now: Duration, align: usize, limit: usize) -> Gathered {
         let begin = self.next_begin(now);
         if begin.is_some() {
@@ -623,16 +665,13 @@ impl Group {
             |plan| plan.first_write,
         );
         let room = active.len - active.position;
-        let mut gathered = Gathered::new(first_write, active.position, room);
+        let mut gathered = Gathered::new(first_write, active.position, room, self.pieces_left());
         if let Some(plan) = begin {
             gathered.push_begin(&plan.begin, active.salt);
             gathered.begin = Some(plan);
         }
-        let held_back = self.writes.journal_front();
-        let held_back = held_back.filter(|_| !mutant!(EntriesBeforeTerm));
         while let Some(Staged::Entry { write, header, .. }) = self.staged.front() {
-            let must_wait = held_back.is_some_and(|journal| journal < *write);
-            if must_wait || !gathered.has_room_for(header, limit) {
+            if self.is_held_back(*write) || !gathered.has_room_for(header, limit) {
                 break;
             }
             let Some(Staged::Entry { header, body, .. }) = self.staged.pop_front() else {
@@ -733,9 +772,12 @@ impl Group {
         plan
     }
 
-    /// Stamps what only the moment of submission knows: the salt, and the watermark.
-    fn stamp(&mut self, gathered: &mut Gathered) {
+    /// Stamps the salt, and the watermark: what is synced when the write is submitted, which is not before
+    /// the one in flight is durable.
+    fn stamp(&self, gathered: &mut Gathered) {
         let active = self.active.as_ref().expect("a file was begun");
+        let in_flight = self.in_flight.as_ref().and_then(|write| write.through);
+        let synced = in_flight.map_or(self.synced, |through| through.before.index);
         let is_first = gathered.begin.is_some();
         for frame in &mut gathered.frames {
             frame.header.salt = active.salt;
@@ -744,24 +786,24 @@ impl Group {
                 let synced = if mutant!(WriteClaimsItself) {
                     frame.header.index.before()
                 } else {
-                    self.synced
+                    synced
                 };
                 frame.header.watermark_lag = FrameHeader::lag(frame.header.index, synced);
             }
         }
     }
 
-    /// Notes that a gathered write is on its way: where its entries lie, in memory and on disk.
+    /// Adds gathered frames to the next write, and notes where their entries lie, in memory and on disk.
     /// `copied` holds `head` bytes that were there before, then the frames but for what of them is
     /// `in_place`, then zeros.
-    pub(crate) fn submit(
+    pub(crate) fn laid_out(
         &mut self,
         gathered: Gathered,
         copied: &Buffer,
         in_place: &[(usize, Buffer)],
         head: usize,
         align: usize,
-    ) -> &InFlight {
+    ) {
         let active = self.active.as_mut().expect("a file was begun");
         let file_offset = active.position - u64_of(head);
         let mut position = active.position;
@@ -790,14 +832,15 @@ impl Group {
         segment.end = self.submitted;
         segment.written_end = position;
         active.position = position;
-        active.writes += 1;
+        active.writes += u64::from(self.next.is_none());
         active.tail.clear();
         active.tail.extend_from_slice(&copied[at - at % align..at]);
         let shared = in_place.iter().map(|(_, blocks)| Shared::of(blocks));
-        self.in_flight.insert(Box::new(InFlight {
+        let write = Write {
             sequence: active.sequence,
             first_write: gathered.first_write,
             through: Some(self.submitted),
+            entries: gathered.entries(),
             begin: gathered.begin,
             body_bytes,
             buffer_bytes: copied.pinned_bytes(),
@@ -806,7 +849,18 @@ impl Group {
             file: active.file,
             offset: file_offset,
             again: false,
-        }))
+        };
+        match &mut self.next {
+            Some(next) => next.extend(write),
+            None => self.next = Some(Box::new(write)),
+        }
+    }
+
+    /// Notes that the next write is on its way, if anything of it is laid out.
+    pub(crate) fn submit(&mut self) -> Option<&Write> {
+        assert!(self.in_flight.is_none(), "one write at a time");
+        self.in_flight = self.next.take();
+        self.in_flight.as_deref()
     }
 }
 

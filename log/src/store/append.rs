@@ -7,7 +7,6 @@ use highwater_record::BufferMut;
 use super::again::{BUSY_RETRY, pause_after};
 use super::tail::Kept;
 use super::{Action, Store};
-use crate::config::WRITE_BYTES_MAX;
 use crate::event::Event;
 use crate::format::journal::GroupRecord;
 use crate::group::stage::Need;
@@ -32,6 +31,9 @@ impl<S: Storage> Store<S> {
         }
         let align = u64::try_from(self.align).expect("an alignment fits into 64 bits");
         match state.need(self.now, align) {
+            Need::Nothing if state.has_much_to_copy(self.now, self.config.in_place_bytes) => {
+                self.lay_out(group);
+            }
             Need::Nothing => {}
             Need::File(room) => {
                 state.waits_since.get_or_insert(self.now);
@@ -54,9 +56,33 @@ impl<S: Storage> Store<S> {
     }
 
     fn submit_write(&mut self, group: GroupId) {
+        let state = &self.groups[&group];
+        if state.next.is_none() || state.next_takes_more(self.now) {
+            self.lay_out(group);
+        }
+        let Some(write) = self.groups.get_mut(&group).and_then(|it| it.submit()) else {
+            return self.wait_for(group, BUSY_RETRY);
+        };
+        self.counters.writes += 1;
+        let written = u64::try_from(write.bytes()).expect("at most 100 MiB");
+        self.counters.written_bytes += written;
+        self.write_rate.add(self.now, written);
+        self.wrote_at = Some(self.now);
+        self.counters.written_entries += write.entries;
+        self.counters.files_begun += u64::from(write.begin.is_some());
+        let most = &mut self.counters.entries_per_write_max;
+        *most = (*most).max(write.entries);
+        self.writes_in_flight += 1;
+        let most = &mut self.counters.writes_in_flight_max;
+        *most = (*most).max(self.writes_in_flight);
+        let op = write.op();
+        self.submit(Action::Write(group, self.now), op);
+    }
+
+    /// Lays what is staged out for the group's next write, as far as there is memory.
+    fn lay_out(&mut self, group: GroupId) {
         let align = self.align;
         let Some((mut buffer, limit)) = self.buffer_for_write(group) else {
-            self.wait_for(group, BUSY_RETRY);
             return;
         };
         let state = self
@@ -76,30 +102,14 @@ impl<S: Storage> Store<S> {
         active.sums.sum(&buffer, &mut from);
         let len = buffer.len().next_multiple_of(align);
         buffer.put_zeros(len - buffer.len());
-        let copied = buffer.freeze();
-        let taken: usize = in_place.iter().map(|(_, blocks)| blocks.len()).sum();
-        let entries = gathered.entries();
-        self.counters.writes += 1;
-        let written = u64::try_from(copied.len() + taken).expect("at most 100 MiB");
-        self.counters.written_bytes += written;
-        self.write_rate.add(self.now, written);
-        self.wrote_at = Some(self.now);
-        self.counters.written_entries += entries;
-        self.counters.files_begun += u64::from(gathered.begins_file());
-        let most = &mut self.counters.entries_per_write_max;
-        *most = (*most).max(entries);
-        self.writes_in_flight += 1;
-        let most = &mut self.counters.writes_in_flight_max;
-        *most = (*most).max(self.writes_in_flight);
-        let op = state.submit(gathered, &copied, &in_place, head, align).op();
-        self.submit(Action::Write(group, self.now), op);
+        state.laid_out(gathered, &buffer.freeze(), &in_place, head, align);
     }
 
     /// Memory for a group's next write, and how many bytes that may have. What waits to be written is
     /// freed by nothing but its write. So where memory is short the cache gives way, and then the write
     /// takes less, down to one entry.
     fn buffer_for_write(&mut self, group: GroupId) -> Option<(BufferMut, usize)> {
-        let mut limit = WRITE_BYTES_MAX;
+        let mut limit = self.groups[&group].bytes_left();
         while limit >= self.align {
             let bytes = self.groups[&group].copied_bytes(self.now, self.align, limit);
             if let Some(buffer) = self.buffer_before_cache(bytes) {

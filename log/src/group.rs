@@ -94,8 +94,8 @@ pub(crate) struct Group {
     /// Files to be unlinked: hidden ones, newest first, before retired ones, oldest first.
     pub(crate) hidden: VecDeque<Sequence>,
     pub(crate) retired: VecDeque<Sequence>,
-    /// Which of them can become other files, and how long they are at least, in bytes.
-    pub(crate) spares: BTreeMap<Sequence, u64>,
+    /// Which of them can become other files.
+    pub(crate) spares: BTreeMap<Sequence, Spare>,
     /// The one that is on its way to that.
     pub(crate) leaving: Option<Spare>,
     /// Hidden files that are kept until the replica has rejoined.

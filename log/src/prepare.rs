@@ -7,7 +7,6 @@
 //! to discard what retention frees.
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::config::{SEGMENT_BYTES_MIN, SEGMENT_GROWTH};
@@ -72,6 +71,9 @@ pub struct Spare {
     pub sequence: Sequence,
     /// How long it is at least, in bytes.
     pub len: u64,
+    /// Whether it is known that half of it was written to, at least. The last files of a group that is
+    /// dropped are mostly only reserved, and take a write no faster than new ones.
+    pub is_written: bool,
 }
 
 impl Spare {
@@ -165,10 +167,10 @@ impl RecycledFiles {
         }
     }
 
-    /// Takes the smallest file whose length is one of these.
-    fn take_smallest(&mut self, lengths: RangeInclusive<u64>) -> Option<Spare> {
+    /// Takes the smallest of the files that fit.
+    fn take_smallest(&mut self, fits: impl Fn(&Spare) -> bool) -> Option<Spare> {
         let spares = self.spares.iter().enumerate();
-        let fitting = spares.filter(|(_, spare)| lengths.contains(&spare.len));
+        let fitting = spares.filter(|(_, spare)| fits(spare));
         let (at, _) = fitting.min_by_key(|(_, spare)| spare.len)?;
         let taken = self.spares.remove(at)?;
         self.bytes -= taken.len;
@@ -184,13 +186,15 @@ impl RecycledFiles {
 
 impl FileSource for RecycledFiles {
     /// The smallest of those that are not much smaller than wanted, nor larger than the next one may
-    /// be: they are there, used or not.
+    /// be: they are there, used or not. Those that were written to come first.
     fn source(&mut self, want: &Want) -> Source {
         let least = want.least.max(want.size / 2);
         let most = want
             .size
             .max(want.most.min(want.size.saturating_mul(SEGMENT_GROWTH)));
-        self.take_smallest(least..=most)
+        let fits = |spare: &Spare| (least..=most).contains(&spare.len);
+        self.take_smallest(|spare| spare.is_written && fits(spare))
+            .or_else(|| self.take_smallest(fits))
             .map_or_else(|| FreshFiles.source(want), Source::Recycled)
     }
 
@@ -206,7 +210,7 @@ impl FileSource for RecycledFiles {
         }
         let mut gone = Vec::new();
         if self.spares.len() >= SPARES_MAX {
-            gone.extend(self.take_smallest(0..=spare.len));
+            gone.extend(self.take_smallest(|kept| kept.len <= spare.len));
         }
         while self.bytes > self.bytes_max - spare.len {
             gone.extend(self.take_oldest());
@@ -294,6 +298,8 @@ pub(crate) struct Prepared {
     /// Up to where it is zeroed, or needs not be.
     pub(crate) zeroed: u64,
     pub(crate) zeroing: Zeroing,
+    /// Whether it is made of a spare that [was written](Spare::is_written).
+    pub(crate) was_written: bool,
 }
 
 /// Whether a file is being zeroed.
@@ -319,6 +325,17 @@ impl Prepared {
             identity,
             zeroed,
             zeroing: Zeroing::No,
+            was_written: matches!(making.source, Source::Recycled(spare) if spare.is_written),
+        }
+    }
+
+    /// What it is to others, if its group does not begin it.
+    pub(crate) const fn as_spare(&self) -> Spare {
+        Spare {
+            group: self.identity.group,
+            sequence: self.identity.sequence,
+            len: self.identity.size,
+            is_written: self.was_written,
         }
     }
 
@@ -626,7 +643,23 @@ mod tests {
             group: GroupId(1),
             sequence: Sequence(sequence),
             len,
+            is_written: true,
         }
+    }
+
+    #[test]
+    fn files_that_were_written_to_are_taken_before_smaller_ones_that_were_not() {
+        let reserved = Spare {
+            is_written: false,
+            ..spare(1, MIB)
+        };
+        let mut files = RecycledFiles::new(100 * MIB);
+        for spare in [reserved, spare(2, 2 * MIB), spare(3, 50 * MIB)] {
+            files.keep(spare);
+        }
+        let taken = [(); 3].map(|()| files.source(&want(MIB, 0, 64 * MIB)));
+        let [written, reserved] = [spare(2, 2 * MIB), reserved].map(Source::Recycled);
+        assert_eq!(taken, [written, reserved, ZEROED]);
     }
 
     fn want(size: u64, least: u64, most: u64) -> Want {

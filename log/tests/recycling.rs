@@ -187,6 +187,36 @@ fn a_dropped_group_leaves_the_file_too_that_it_would_have_begun_next() {
     assert_eq!(node.store.counters().files_unlinked, 0);
 }
 
+/// Of the files that a dropped group leaves, the one that it has filled is neither the first nor the smallest.
+#[test]
+fn a_file_that_was_filled_is_taken_before_those_that_were_only_reserved() {
+    let disk = MemoryDisk::new();
+    let keeps_all = StoreConfig {
+        recycle_bytes: 8 << 20,
+        ..config()
+    };
+    let mut node = node_on(&disk, keeps_all);
+    node.append(GROUP, 1, 1);
+    node.create(OTHER);
+    fill(&mut node, OTHER, 10);
+    for dropped in [GROUP, OTHER] {
+        node.store.drop_group(dropped).unwrap();
+        node.settle();
+    }
+    // The second time, it was written in its life before.
+    for group in [GroupId(9), GroupId(10)] {
+        node.create(group);
+        node.append(group, 1, 1);
+        node.settle();
+        let mut files = disk.files();
+        files.retain(|path| path.starts_with("groups/") && path.ends_with(".log"));
+        let contents = disk.contents(&files[0]).unwrap();
+        assert!(contents.windows(9).any(|it| it == b"entry 10 "), "{group}");
+        node.store.drop_group(group).unwrap();
+        node.settle();
+    }
+}
+
 #[test]
 fn bytes_that_a_reader_holds_do_not_change() {
     let disk = MemoryDisk::new();

@@ -6,6 +6,7 @@ use crate::format::footer::FooterOf;
 use crate::group::written::WrittenSums;
 use crate::ids::{GroupId, LogIndex, Sequence};
 use crate::points::Points;
+use crate::prepare::Spare;
 use crate::storage::{FileId, Mapping};
 use std::sync::{Arc, Weak};
 
@@ -32,6 +33,8 @@ pub(crate) struct Segment {
     pub(crate) len: u64,
     /// Whether it was another file before.
     pub(crate) recycled: bool,
+    /// Whether that one [was written](Spare::is_written).
+    pub(crate) was_written: bool,
     /// Why it was begun.
     pub(crate) reason: Reason,
     /// Where its entries start.
@@ -96,22 +99,28 @@ impl Segment {
         self.mapping = Some(Arc::clone(mapping));
     }
 
-    /// The log lets go of it. Its length, if it can be made another file then: no reader has it
+    /// The log lets go of it. What it is to others, if it can be made another file then: no reader has it
     /// mapped. At least so long, for a sealed one ends with its footer.
-    pub(crate) fn spare_len(&mut self) -> Option<u64> {
+    pub(crate) fn let_go(&mut self) -> Option<Spare> {
         self.mapping = None;
         let len = match self.state {
             SegmentState::Sealed => self.written_end,
             SegmentState::Active | SegmentState::Closed => self.len,
         };
         let mut mapped = self.mapped.iter();
-        mapped.all(|it| it.strong_count() == 0).then_some(len)
+        mapped.all(|it| it.strong_count() == 0).then_some(Spare {
+            group: self.group,
+            sequence: self.sequence,
+            len,
+            is_written: self.was_written || self.written_end >= len / 2,
+        })
     }
 
     /// A repaired copy has taken its place. Gives the open file that is of no use any more.
     pub(crate) fn take_copy(&mut self, written_end: u64, len: u64) -> Option<FileId> {
         self.mapping = None;
         self.sums = None;
+        self.was_written = false;
         if self.state != SegmentState::Sealed {
             self.written_end = self.written_end.max(written_end);
             self.len = len;

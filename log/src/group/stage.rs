@@ -742,6 +742,7 @@ impl Group {
             first_frame,
             len: identity.size,
             recycled: identity.recycled,
+            was_written: prepared.was_written,
             reason: plan.begin.reason,
             start,
             end: start,

@@ -195,6 +195,7 @@ fn take_file(group: &mut Group, file: &FileImage, first: LogIndex, last: LogInde
         first_frame: u64::from(identity.first_frame),
         len: identity.size,
         recycled: identity.recycled,
+        was_written: false,
         reason: file.reason().expect("a visible file has a good begin"),
         start,
         end: start,

@@ -416,14 +416,9 @@ impl<S: Storage> Store<S> {
             });
         let Some(sequence) = next else { return };
         state.unlinking = true;
-        let len = state.spares.remove(&sequence);
-        let step = match len.filter(|&len| self.files.wants(len)) {
-            Some(len) => {
-                let spare = Spare {
-                    group,
-                    sequence,
-                    len,
-                };
+        let spare = state.spares.remove(&sequence);
+        let step = match spare.filter(|spare| self.files.wants(spare.len)) {
+            Some(spare) => {
                 state.leaving = Some(spare);
                 UnlinkStep::Spare(spare)
             }
@@ -544,18 +539,16 @@ impl<S: Storage> Store<S> {
         }
         let mut files = Vec::new();
         if let Some(prepared) = state.preparing.take() {
-            let FileIdentity { sequence, size, .. } = prepared.identity;
-            state.unused.push(sequence);
+            state.unused.push(prepared.identity.sequence);
             state.to_close.push(prepared.file);
-            files.push((sequence, size));
+            files.push(prepared.as_spare());
         }
         if let Some(active) = state.active.take()
             && state.segment_mut(active.sequence).is_none()
         {
             state.to_close.push(active.file);
         }
-        let segments = state.segments.iter_mut();
-        files.extend(segments.filter_map(|it| Some((it.sequence, it.spare_len()?))));
+        files.extend(state.segments.iter_mut().filter_map(|it| it.let_go()));
         self.note_spares(group, files);
         let state = self
             .groups
@@ -581,15 +574,15 @@ impl<S: Storage> Store<S> {
 
 /// Recycling.
 impl<S: Storage> Store<S> {
-    /// Notes which of the files that a group lets go of can become others, and how long they are:
+    /// Notes which of the files that a group lets go of can become others:
     /// none that is being read or repaired, in which its bytes would change under somebody.
-    pub(super) fn note_spares(&mut self, group: GroupId, files: Vec<(Sequence, u64)>) {
+    pub(super) fn note_spares(&mut self, group: GroupId, mut files: Vec<Spare>) {
         if self.is_repairing(group) {
             return;
         }
-        let unread = |&(sequence, _): &(Sequence, u64)| !self.is_being_read(group, sequence);
-        let spares: Vec<(Sequence, u64)> = files.into_iter().filter(unread).collect();
+        files.retain(|spare| !self.is_being_read(group, spare.sequence));
         if let Some(state) = self.groups.get_mut(&group) {
+            let spares = files.into_iter().map(|spare| (spare.sequence, spare));
             state.spares.extend(spares);
         }
     }

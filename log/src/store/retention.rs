@@ -76,7 +76,7 @@ impl<S: Storage> Store<S> {
         for mut segment in retired {
             state.to_close.extend(segment.file);
             state.retired.push_back(segment.sequence);
-            spares.extend(segment.spare_len().map(|len| (segment.sequence, len)));
+            spares.extend(segment.let_go());
         }
         self.note_spares(group, spares);
         self.dirty.insert(group);

@@ -245,6 +245,7 @@ impl RepairJob {
             first_frame: self.segment.first_frame,
             len: self.len,
             recycled: self.segment.recycled,
+            was_written: false,
             reason: Reason::Cut,
             start: self.segment.start,
             end: self.segment.end,

@@ -286,7 +286,7 @@ pub async fn run(
     };
     let shape = suite.shape();
     if suite.files == Files::Steady {
-        measured.run(shape, None).await?;
+        measured.run(shape, Goal::Produce).await?;
     }
     measured.throughput(shape, nodes, &mut show).await?;
     for &rate in &suite.rates {
@@ -312,10 +312,21 @@ struct Measured<'a> {
     topics: u32,
 }
 
+/// What a run is to measure.
+#[derive(Debug, Clone, Copy)]
+enum Goal {
+    /// How much is acknowledged.
+    Produce,
+    /// That, and how fast it is read back.
+    ProduceAndConsume,
+    /// How long acknowledgements take at so many records a second.
+    Latency { rate: u32 },
+}
+
 /// What a topic was filled with, and what came of it.
 struct Run {
     produced: ProduceReport,
-    /// Of what was sent as fast as it was acknowledged.
+    /// If it was read back.
     consumed: Option<ConsumeReport>,
     /// The disk, while that was sent at a rate.
     disk: Option<Percentiles>,
@@ -356,19 +367,22 @@ impl Measured<'_> {
         }
     }
 
-    /// Fills a topic, reads it back if it was filled at full speed, and deletes it: the next run has
-    /// its files, if they are kept.
-    async fn run(&mut self, shape: Shape, rate: Option<u32>) -> Result<Run> {
+    /// Fills a topic and deletes it: the next run has its files, if they are kept.
+    async fn run(&mut self, shape: Shape, goal: Goal) -> Result<Run> {
         let topic = self.topic(shape.partitions).await?;
+        let rate = match goal {
+            Goal::Latency { rate } => Some(rate),
+            Goal::Produce | Goal::ProduceAndConsume => None,
+        };
         let load = self.load(topic.clone(), shape, rate);
         let probe = rate.map(|_| DiskProbe::start(self.folder)).transpose()?;
         let steal = StealMeter::start()?;
         let produced = produce(&self.client, &load).await?;
         let stolen = steal.share()?;
         let disk = probe.map(DiskProbe::end).transpose()?;
-        let consumed = match rate {
-            Some(_) => None,
-            None => {
+        let consumed = match goal {
+            Goal::Produce | Goal::Latency { .. } => None,
+            Goal::ProduceAndConsume => {
                 let load = ConsumeLoad {
                     topic: topic.clone(),
                     fetch_bytes: None,
@@ -440,13 +454,13 @@ impl Measured<'_> {
         let mut turns = Vec::new();
         let mut bare_mb_per_second = Vec::new();
         for _ in 0..self.suite.runs {
-            let other = self.run(of, None).await?.produced;
+            let other = self.run(of, Goal::Produce).await?.produced;
             if let Some(path) = &mut bare {
                 bare_mb_per_second.push(path.run().await?);
             }
             let mut reports = Vec::new();
             for &shape in shapes {
-                reports.push(self.run(shape, None).await?.produced);
+                reports.push(self.run(shape, Goal::Produce).await?.produced);
             }
             turns.push((other, reports));
         }
@@ -496,7 +510,7 @@ impl Measured<'_> {
                 Some(path) => Some(path.run().await?),
                 None => None,
             };
-            let run = self.run(shape, None).await?;
+            let run = self.run(shape, Goal::ProduceAndConsume).await?;
             ratios.extend(bare.map(|bare| megabytes(run.produced.bytes_per_second) / bare));
             produced.push(run.produced);
             consumed.extend(run.consumed);
@@ -556,7 +570,7 @@ impl Measured<'_> {
             ..self.suite.shape()
         };
         for _ in 0..self.suite.runs {
-            let run = self.run(shape, Some(rate)).await?;
+            let run = self.run(shape, Goal::Latency { rate }).await?;
             reports.push(run.produced);
             disk.extend(run.disk);
             stolen.push(run.stolen);

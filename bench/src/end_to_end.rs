@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use highwater_client::{Client, TopicName};
+use highwater_client::{ClientBuilder, TopicName};
 use serde::Serialize;
 
 use crate::batching::Batching;
@@ -67,8 +67,8 @@ pub struct EndToEndReport {
 ///
 /// # Errors
 /// When a record is not acknowledged or not read, or nothing is to be sent while it counts.
-pub async fn end_to_end(client: &Client, load: &EndToEndLoad) -> Result<EndToEndReport> {
-    let run = mixed::run(client, &load.mixed()).await?;
+pub async fn end_to_end(cluster: &ClientBuilder, load: &EndToEndLoad) -> Result<EndToEndReport> {
+    let run = mixed::run(cluster, &load.mixed()).await?;
     let records = run.read.latencies.count();
     if records == 0 {
         bail!("nothing was to be sent within {:?}", load.duration);

@@ -7,6 +7,7 @@
 //! disk and the cluster in one run. Each report says what it measured; the command line prints it,
 //! and [`compare`] puts two of them side by side.
 
+mod apart;
 mod batching;
 mod cluster;
 mod compare;

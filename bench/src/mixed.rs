@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use highwater_client::Client;
+use highwater_client::ClientBuilder;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -15,7 +15,7 @@ use crate::limits::per_second;
 use crate::pace::Window;
 use crate::produce::ProduceLoad;
 use crate::producers::Producers;
-use crate::readers::{Readers, consumers_at_the_end};
+use crate::readers::{Assigned, Readers};
 use crate::stamp::Stamps;
 
 /// What to send and to read.
@@ -65,13 +65,14 @@ pub struct MixedReport {
     pub usage: Usage,
 }
 
-/// Sends, reads and counts.
+/// Sends, reads and counts. Producers and consumers each get a client of the cluster, and the consumers a
+/// thread.
 ///
 /// # Errors
 /// When a record is not acknowledged or not read, or there are none while it counts.
-pub async fn mixed(client: &Client, load: &MixedLoad) -> Result<MixedReport> {
+pub async fn mixed(cluster: &ClientBuilder, load: &MixedLoad) -> Result<MixedReport> {
     let duration = load.produce.duration;
-    let run = run(client, load).await?;
+    let run = run(cluster, load).await?;
     if run.acknowledged.records == 0 || run.read.records == 0 {
         bail!("nothing was acknowledged, or nothing read, within {duration:?}");
     }
@@ -114,12 +115,10 @@ impl Run {
     }
 }
 
-pub(crate) async fn run(client: &Client, load: &MixedLoad) -> Result<Run> {
-    let MixedLoad {
-        produce, consumers, ..
-    } = load;
-    let fetch_bytes = load.fetch_bytes;
-    let consumers = consumers_at_the_end(client, &produce.topic, *consumers, fetch_bytes).await?;
+pub(crate) async fn run(cluster: &ClientBuilder, load: &MixedLoad) -> Result<Run> {
+    let produce = &load.produce;
+    let client = &cluster.clone().connect().await?;
+    let consumers = Assigned::at_the_end(cluster, load).await?;
     produce.progress.begin("produce");
     let window = Window::new(Instant::now(), produce.warm_up, produce.duration);
     let counting = Counting::new(window, produce);

@@ -1,13 +1,18 @@
 //! Consumers side by side at the tail of a topic.
+//!
+//! They have a client and a thread of their own, as they would in a program of their own. On the thread of
+//! producers at full load each step of a fetch waits for milliseconds, and they fall behind any broker.
 
 use anyhow::{Context, Result, bail};
-use highwater_client::{Client, Consumer, StartAt, TopicName, TopicPartition};
+use highwater_client::{ClientBuilder, Consumer, StartAt, TopicName, TopicPartition};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use crate::apart::Apart;
 use crate::consume::consumer;
 use crate::counted::{Counted, Counting};
+use crate::mixed::MixedLoad;
 use crate::offsets::offsets;
 use crate::pace::DRAIN;
 use crate::producers::Sent;
@@ -15,7 +20,10 @@ use crate::stamp::Stamps;
 
 /// Consumers that read what comes from now on, each its share of the partitions.
 #[derive(Debug)]
-pub(crate) struct Readers(Vec<Reader>);
+pub(crate) struct Readers {
+    readers: Vec<Reader>,
+    _thread: Apart,
+}
 
 #[derive(Debug)]
 struct Reader {
@@ -25,15 +33,33 @@ struct Reader {
     task: JoinHandle<Result<Counted>>,
 }
 
-/// Consumers of all that comes from now on: where each partition begins is asked for now, not with
-/// the first fetch, or what is sent before that would be missed.
-pub(crate) async fn consumers_at_the_end(
-    client: &Client,
-    topic: &TopicName,
+/// Consumers, each with its partitions, that do not read yet.
+#[derive(Debug)]
+pub(crate) struct Assigned {
+    consumers: Vec<(Consumer, Vec<u32>)>,
+    thread: Apart,
+}
+
+impl Assigned {
+    /// Consumers of all that comes from now on: where each partition begins is asked for now, not with
+    /// the first fetch, or what is sent before that would be missed.
+    pub(crate) async fn at_the_end(cluster: &ClientBuilder, load: &MixedLoad) -> Result<Assigned> {
+        let thread = Apart::start("consumers").await?;
+        let (cluster, topic) = (cluster.clone(), load.produce.topic.clone());
+        let consumers = consumers_at_the_end(cluster, topic, load.consumers, load.fetch_bytes);
+        let consumers = thread.runtime.spawn(consumers).await??;
+        Ok(Assigned { consumers, thread })
+    }
+}
+
+async fn consumers_at_the_end(
+    cluster: ClientBuilder,
+    topic: TopicName,
     number: usize,
     fetch_bytes: Option<usize>,
 ) -> Result<Vec<(Consumer, Vec<u32>)>> {
-    let described = client.admin().describe_topic(topic).await?;
+    let client = &cluster.connect().await?;
+    let described = client.admin().describe_topic(&topic).await?;
     let partitions: Vec<u32> = described.partitions.keys().copied().collect();
     let mut consumers = Vec::new();
     for share in shares(&partitions, number)? {
@@ -68,20 +94,21 @@ fn shares(partitions: &[u32], number: usize) -> Result<Vec<Vec<u32>>> {
 
 impl Readers {
     /// Starts them; what is not of this run is read, and not counted.
-    pub(crate) fn start(
-        consumers: Vec<(Consumer, Vec<u32>)>,
-        counting: Counting,
-        stamps: Stamps,
-    ) -> Readers {
+    pub(crate) fn start(assigned: Assigned, counting: Counting, stamps: Stamps) -> Readers {
+        let Assigned { consumers, thread } = assigned;
         let readers = consumers.into_iter().map(|(consumer, partitions)| {
             let (expect, expected) = oneshot::channel();
+            let reading = read(consumer, counting, stamps, expected);
             Reader {
                 partitions,
                 expect,
-                task: tokio::spawn(read(consumer, counting, stamps, expected)),
+                task: thread.runtime.spawn(reading),
             }
         });
-        Readers(readers.collect())
+        Readers {
+            readers: readers.collect(),
+            _thread: thread,
+        }
     }
 
     /// Waits until all that was sent is read.
@@ -94,7 +121,7 @@ impl Readers {
                 .unwrap_or_default()
         };
         let mut tasks = Vec::new();
-        for reader in self.0 {
+        for reader in self.readers {
             // If the reader is gone, it says why.
             let _ = reader.expect.send(reader.partitions.iter().map(of).sum());
             tasks.push(reader.task);

@@ -69,7 +69,11 @@ impl ClusterArguments {
         self.ca.is_some() && self.transport != Some(TransportName::Tcp)
     }
 
-    fn builder(&self, auto_create: bool) -> Result<ClientBuilder, Failure> {
+    /// What makes clients of it.
+    ///
+    /// # Errors
+    /// When QUIC is asked for without an authority.
+    pub(crate) fn builder(&self, auto_create: bool) -> Result<ClientBuilder, Failure> {
         let builder = Client::builder()
             .bootstrap(&self.bootstrap)
             .datagrams(

@@ -28,7 +28,7 @@ impl Arguments {
         self.load.begin(printer).await?;
         let against = self.load.against.clone();
         let ceilings = against.sync(printer)?;
-        let client = self.load.client().await?;
+        let cluster = self.load.measured.cluster.builder(false)?;
         let (rate, batching) = (self.rate, self.load.batching(self.linger_ms));
         let content = self.load.content();
         let load = EndToEndLoad {
@@ -43,7 +43,7 @@ impl Arguments {
             progress: Arc::default(),
         };
         let whole = load.warm_up + load.duration;
-        let run = watched(whole, &load.progress, end_to_end(&client, &load));
+        let run = watched(whole, &load.progress, end_to_end(&cluster, &load));
         let (report, disk) = against.beside(Some(rate), run).await?;
         let ratios = ceilings.produced(0, report.acknowledged.p50_us);
         let ratios = ratios.and(disk);

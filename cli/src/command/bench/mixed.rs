@@ -41,7 +41,7 @@ impl Arguments {
             Some(_) => against.sync(printer)?,
             None => against.both(quic, printer).await?,
         };
-        let client = self.load.client().await?;
+        let cluster = self.load.measured.cluster.builder(false)?;
         let rate = self.rate;
         let load = MixedLoad {
             produce: self.load.produce(self.producers, self.linger_ms, rate),
@@ -50,7 +50,7 @@ impl Arguments {
         };
         let produce = &load.produce;
         let whole = produce.warm_up + produce.duration;
-        let run = watched(whole, &produce.progress, mixed(&client, &load));
+        let run = watched(whole, &produce.progress, mixed(&cluster, &load));
         let (report, disk) = against.beside(rate, run).await?;
         let ratios = ceilings
             .produced(report.produced.bytes_per_second, report.acknowledged.p50_us)

@@ -15,7 +15,8 @@ pub struct Spread {
 
 impl Spread {
     /// That of these; all zero if there is none.
-    pub(crate) fn of(figures: impl IntoIterator<Item = f64>) -> Spread {
+    #[must_use]
+    pub fn of(figures: impl IntoIterator<Item = f64>) -> Spread {
         let mut figures: Vec<f64> = figures.into_iter().collect();
         figures.sort_by(f64::total_cmp);
         let at = |place: usize| figures.get(place).copied().unwrap_or_default();

@@ -68,6 +68,40 @@ fn every_record_that_was_to_be_sent_is_read_and_two_runs_can_be_compared() {
 }
 
 #[test]
+fn a_node_in_the_process_is_held_against_its_disk_and_leaves_nothing() {
+    let folder = TempDir::new().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_highwater"))
+        .args(["--json", "bench", "embedded", "--dir"])
+        .arg(folder.path())
+        .args(["--runs", "1", "--seconds", "1", "--warm-up", "1"])
+        .args([
+            "--tasks",
+            "8",
+            "--record-bytes",
+            "1024",
+            "--partitions",
+            "2",
+        ])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let [durability, report] = &lines(&String::from_utf8(output.stdout).unwrap())[..] else {
+        panic!("two lines are printed");
+    };
+    let durability = durability["durability"].as_str().unwrap();
+    assert!(durability.starts_with("on disk (synced)"), "{durability}");
+    let median = |figure: &str| report[figure]["median"].as_f64().unwrap();
+    let (node, disk) = (median("mb_per_second"), median("disk_mb_per_second"));
+    assert!(
+        (median("ratio_to_disk") - node / disk).abs() < 1e-9,
+        "{report}"
+    );
+    // A partition's four tasks wait for their records.
+    assert!((0.5..=8.0).contains(&median("kib_per_write")), "{report}");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn what_is_sent_is_read_at_the_tail_meanwhile() {
     let dev = Dev::start(1, &[]);
     let short = ["--seconds", "1", "--warm-up", "1", "--record-bytes", "64"];

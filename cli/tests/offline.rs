@@ -141,6 +141,7 @@ fn every_command_has_help_with_examples() {
         &["log", "verify"],
         &["bench", "limits"],
         &["bench", "cluster"],
+        &["bench", "embedded"],
         &["bench", "produce"],
         &["bench", "consume"],
         &["bench", "end-to-end"],

@@ -19,7 +19,7 @@ use crate::latency::{Latencies, Percentiles};
 pub const SIZES: [usize; 3] = [4 << 10, 64 << 10, 1 << 20];
 
 /// The file of a run, in bytes, written at most once.
-const FILE_BYTES: u64 = 256 << 20;
+pub const FILE_BYTES: u64 = 256 << 20;
 
 /// One storage, preparation and size.
 #[derive(Debug, Clone, Serialize)]
@@ -98,6 +98,29 @@ pub fn small_writes(folder: &Path, limits: &Limits) -> Result<Limit> {
     line(&mut storage, Preparation::Zero, &data, limits)
 }
 
+/// Bytes a second in writes of a MiB to reserved files, one file after the other for so long, on the storage
+/// that a node would have. All stay until the end, as a log's do: many disks take the first few hundred
+/// MB much faster, and blocks that were freed a moment ago.
+///
+/// # Errors
+/// When the directory cannot be written, or the disk fails.
+pub fn large_writes(folder: &Path, duration: Duration) -> Result<u64> {
+    let scratch = scratch(folder)?;
+    let (mut storage, pool) = open(scratch.path())?;
+    let data = filled(&pool, SIZES[2])?;
+    let mut latencies = Latencies::default();
+    let (mut bytes, mut took, mut files) = (0, Duration::ZERO, 0);
+    while took < duration {
+        files += 1;
+        let path = format!("{FILE}-{files}");
+        let file = make(&mut storage, &path, FILE_BYTES, Preparation::Preallocate)?;
+        let (written, time) = run(&mut storage, file, &data, duration - took, &mut latencies)?;
+        one(&mut storage, Op::Close { file })?;
+        (bytes, took) = (bytes + written, took + time);
+    }
+    Ok(per_second(bytes, took))
+}
+
 /// Writes of 4 KiB to a file that was written before, as often as they are asked for.
 #[derive(Debug)]
 pub(crate) struct SmallWrites {
@@ -153,7 +176,11 @@ fn filled(pool: &BufferPool, bytes: usize) -> Result<Buffer> {
     Ok(data.freeze())
 }
 
-fn scratch(folder: &Path) -> Result<TempDir> {
+/// A directory within `folder`, removed when it is dropped.
+///
+/// # Errors
+/// When it cannot be made.
+pub fn scratch(folder: &Path) -> Result<TempDir> {
     tempfile::tempdir_in(folder)
         .with_context(|| format!("cannot make a directory in {}", folder.display()))
 }
@@ -183,7 +210,8 @@ fn line(
     let mut rates = Vec::new();
     for _ in 0..limits.runs {
         let file = make(storage, FILE, FILE_BYTES, preparation)?;
-        rates.push(run(storage, file, data, limits.run, &mut latencies)?);
+        let (bytes, took) = run(storage, file, data, limits.run, &mut latencies)?;
+        rates.push(per_second(bytes, took));
         one(storage, Op::Close { file })?;
         let path = FILE.to_owned();
         one(storage, Op::Unlink { path })?;
@@ -229,14 +257,14 @@ pub(crate) fn make(
     }
 }
 
-/// Writes the file from its front. Gives bytes a second.
+/// Writes the file from its front. Gives how many bytes, and how long that took.
 fn run(
     storage: &mut RealStorage,
     file: FileId,
     data: &Buffer,
     limit: Duration,
     latencies: &mut Latencies,
-) -> Result<u64> {
+) -> Result<(u64, Duration)> {
     let step = u64::try_from(data.len())?;
     let start = Instant::now();
     let mut offset = 0;
@@ -247,7 +275,7 @@ fn run(
         latencies.record(before.elapsed());
         offset += step;
     }
-    Ok(per_second(offset, start.elapsed()))
+    Ok((offset, start.elapsed()))
 }
 
 fn one(storage: &mut RealStorage, op: Op) -> Result<Output> {

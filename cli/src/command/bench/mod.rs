@@ -4,6 +4,7 @@ mod against;
 mod cluster;
 mod compare;
 mod conditions;
+mod embedded;
 mod end_to_end;
 mod limits;
 mod mixed;
@@ -61,6 +62,12 @@ enum Action {
   highwater bench cluster full --dir /var/lib --files steady
   highwater bench cluster --runs 9 --rate 1000 --rate 20000 --transport tcp")]
     Cluster(cluster::Arguments),
+    /// Append to one node in this process, without a network, in turns with synced writes to the disk
+    /// alone.
+    #[command(after_help = "Examples:
+  highwater bench embedded --dir /var/lib
+  highwater bench embedded --tasks 256 --record-bytes 1024 --partitions 4")]
+    Embedded(embedded::Arguments),
     /// Send random records as fast as they are acknowledged, or at a fixed rate.
     #[command(after_help = "Examples:
   highwater bench produce --partitions 6 --record-bytes 1024 --seconds 30
@@ -283,6 +290,7 @@ impl Arguments {
         match self.action {
             Action::Limits(arguments) => arguments.run(printer),
             Action::Cluster(arguments) => interruptible(arguments.run(printer)),
+            Action::Embedded(arguments) => interruptible(arguments.run(printer)),
             Action::Produce(arguments) => interruptible(arguments.run(printer)),
             Action::EndToEnd(arguments) => interruptible(arguments.run(printer)),
             Action::Mixed(arguments) => interruptible(arguments.run(printer)),

@@ -22,7 +22,7 @@ import signal
 import tempfile
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 
 import bare_reader
 from highwater_site import NODES, HighwaterSite
@@ -36,6 +36,8 @@ from scale import FILL_S, PATIENCE_S, drop_from_cache, metric, own_bytes, site
 RECORD_BYTES = 1_024
 # What a reader far behind is to have of the disk.
 SHARE = 0.6
+# How long the producer has been at work when a reader begins.
+LEAD_S = 0.5
 # Of the topic that is written while somebody stands still: their windows are many times a node's memory.
 PARTITIONS = 100
 FULL_LOAD = Load(RECORD_BYTES, PARTITIONS, producers=4, warm_up=0, seconds=5)
@@ -44,7 +46,7 @@ FULL_LOAD = Load(RECORD_BYTES, PARTITIONS, producers=4, warm_up=0, seconds=5)
 def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--runs", type=int, default=5, help="of the reader; the median counts [5]")
-    parser.add_argument("--gigabytes", type=float, default=2, help="how far it is behind [2]")
+    parser.add_argument("--gigabytes", type=float, default=4, help="how far it is behind [4]")
     parser.add_argument("--partitions", type=int, default=6, help="of the topic that it reads [6]")
     parser.add_argument("--rate", type=int, default=5_000, help="records a second beside it [5000]")
     parser.add_argument("--linger-ms", type=float, default=1, help="of their producer; the client's default is 5 [1]")
@@ -88,8 +90,16 @@ def read_from_disk(there: HighwaterSite) -> int:
     return sum(int(re.search(r"^read_bytes: (\d+)", text, re.MULTILINE)[1]) for text in counts)
 
 
+def begin_to_produce(beside: ThreadPoolExecutor, driver: KafkaDriver, load: Load) -> Future:
+    """Returns when the producer is about to count."""
+    producing = beside.submit(driver.produce, "live", load)
+    time.sleep(load.warm_up)
+    return producing
+
+
 def reader_far_behind(options: argparse.Namespace) -> dict[str, float]:
-    """On nodes of its own each time: pages that a server has mapped cannot be dropped."""
+    """On nodes of its own each time: pages that a server has mapped cannot be dropped. Reader and producer
+    count while both are at work, and no longer."""
     with site(options, NODES) as there, ThreadPoolExecutor() as beside:
         driver, fill = driver_of(there), Load(RECORD_BYTES, options.partitions, producers=4, warm_up=0, seconds=FILL_S)
         driver.prepare("old", fill)
@@ -99,18 +109,21 @@ def reader_far_behind(options: argparse.Namespace) -> dict[str, float]:
         drop_from_cache(there.folder)
         sealed = sealed_files(there)
         disk = disk_rate(sealed)
-        # No longer than the reader is at work.
+        # A reader that is as fast as dd would be at its end then.
         seconds = options.gigabytes * 1e9 / disk
-        live = Load(RECORD_BYTES, 6, 1, seconds / 8, seconds * 3 / 4, options.rate, options.linger_ms)
+        live = Load(RECORD_BYTES, 6, 1, LEAD_S, seconds, options.rate, options.linger_ms)
         alone = driver.produce("live", dataclasses.replace(live, warm_up=3))
         before = read_from_disk(there)
-        reading = beside.submit(driver.consume, "old")
-        harmed = driver.produce("live", live)
-        read = reading.result()["bytes_per_second"]
-        for_each = (read_from_disk(there) - before) / reading.result()["bytes"]
-        reading = beside.submit(bare_reader.read, sealed, SHARE * disk, seconds)
-        least = driver.produce("live", live)
-        shared = reading.result()
+        producing = begin_to_produce(beside, driver, live)
+        reading, begun = beside.submit(driver.consume, "old"), time.monotonic()
+        wait([producing, reading], return_when=FIRST_COMPLETED)
+        took = time.monotonic() - begun
+        read = metric(there.metrics, "fetched_bytes_total") / took
+        harmed, whole = producing.result(), reading.result()["bytes"]
+        for_each = (read_from_disk(there) - before) / whole
+        producing = begin_to_produce(beside, driver, live)
+        shared = bare_reader.read(sealed, SHARE * disk, seconds)
+        least = producing.result()
     figures = {"dd alone, MB/s": disk / 1e6, "bare reader beside the producer, MB/s": shared / 1e6,
                "reader beside the producer, MB/s": read / 1e6, "reader by dd alone": read / disk,
                "bytes from the disk for each of the reader's": for_each}

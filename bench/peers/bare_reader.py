@@ -4,12 +4,13 @@ No checksum, no records, no requests. What a producer suffers beside this, no br
 """
 
 import itertools
-import mmap
 import os
 import pathlib
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
+
+from memory import untouched
 
 # Smaller reads cost a virtual machine's host more, larger ones keep writes waiting for longer.
 PIECE_BYTES = 1 << 20
@@ -20,10 +21,7 @@ SLACK_S = 0.004
 
 
 def piece() -> memoryview:
-    memory = mmap.mmap(-1, HUGE_PAGE_BYTES, flags=mmap.MAP_PRIVATE)
-    if pathlib.Path("/sys/kernel/mm/transparent_hugepage").exists():
-        memory.madvise(mmap.MADV_HUGEPAGE)
-    return memoryview(memory)[:PIECE_BYTES]
+    return memoryview(untouched(HUGE_PAGE_BYTES))[:PIECE_BYTES]
 
 
 def receive(connection: socket.socket) -> int:

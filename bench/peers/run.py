@@ -21,6 +21,7 @@ import shutil
 import kafka_site
 import nats_site
 from comparison import Comparison
+from memory import kept_touched
 from peers import PEERS, chosen
 from processes import said_in_a_line
 from report import medians
@@ -61,13 +62,18 @@ def parse() -> argparse.Namespace:
     return options
 
 
+def written_max(options: argparse.Namespace) -> int:
+    """What the longest measurement may write, in bytes."""
+    return int(WRITTEN_MAX * (options.seconds + options.warm_up))
+
+
 def check(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     if not os.access(options.binary, os.X_OK):
         parser.error(f"{options.binary} is not there: cargo build --release")
     above_zero = [options.runs, options.seconds, options.rate, options.record_bytes, options.partitions, options.producers]
     if min(above_zero) <= 0 or min(options.warm_up, options.linger_ms) < 0:
         parser.error("runs, seconds, rate, sizes and counts are above 0")
-    need = WRITTEN_MAX * (options.seconds + options.warm_up)
+    need = written_max(options)
     if shutil.disk_usage(options.dir).free < need:
         parser.error(f"{options.dir} has less than {need / 1e9:.0f} GB free, which the longest run may write")
 
@@ -81,7 +87,7 @@ def main() -> None:
           f"{options.files}, of others fresh",
           flush=True)
     comparison = Comparison(options)
-    with said_in_a_line():
+    with said_in_a_line(), kept_touched(written_max(options)):
         comparison.measure()
     comparison.print()
     if options.json:

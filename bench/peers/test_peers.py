@@ -15,6 +15,7 @@ import bare_reader
 import builds
 import kafka_site
 import loads
+import memory
 import nats_site
 import network
 import peers
@@ -403,6 +404,34 @@ class Processes(unittest.TestCase):
         import socket
         with socket.create_server(("127.0.0.1", 0)) as taken:
             self.assertFalse(processes.is_free(taken.getsockname()[1]))
+
+
+class TouchedMemory(unittest.TestCase):
+    def setUp(self):
+        self.free, self.taken = 100 * memory.PIECE_BYTES, 0
+        self.reserve = memory.Reserve(10 * memory.PIECE_BYTES, lambda: self.free - self.taken, self.piece)
+
+    def piece(self) -> mock.Mock:
+        self.free -= memory.PIECE_BYTES
+
+        def close() -> None:
+            self.free += memory.PIECE_BYTES
+
+        return mock.Mock(close=close)
+
+    def held_while_others_have(self, pieces: float) -> int:
+        self.taken = pieces * memory.PIECE_BYTES
+        self.reserve.balance()
+        return len(self.reserve.pieces)
+
+    def test_as_much_is_given_as_others_take_and_taken_again_behind_them(self):
+        held = [self.held_while_others_have(pieces) for pieces in (0, 0.5, 1, 4, 50, 4, 4, -50)]
+        self.assertEqual(held, [10, 9, 9, 6, 0, 4, 4, 10])
+
+    def test_a_piece_is_in_memory(self):
+        before = scale.own_bytes([os.getpid()])
+        with memory.touched_piece():
+            self.assertGreater(scale.own_bytes([os.getpid()]) - before, 0.9 * memory.PIECE_BYTES)
 
 
 class BareReader(unittest.TestCase):

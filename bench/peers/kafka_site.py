@@ -5,7 +5,7 @@ import pathlib
 import shutil
 import uuid
 
-from processes import Failed, Servers, Unavailable, free_ports, is_free, run
+from processes import Failed, Servers, Unavailable, free_ports, is_free, run, thread_seconds
 
 BROKERS = 3
 VERSION = "4.3.0"
@@ -94,3 +94,7 @@ class KafkaSite:
     def is_listening(self) -> bool:
         """Whether all ports are taken. That a broker has ended is an error."""
         return self.servers.have_printed("") and not any(is_free(port) for port in self.ports)
+
+    def compiling_seconds(self) -> float:
+        """Processor time that the brokers' compilers have taken until now: HotSpot's, by their threads' names."""
+        return thread_seconds(self.servers.pids, "CompilerThre")

@@ -5,9 +5,11 @@ A driver is one column of the comparison. Its `prepare` makes a topic (or stream
 """
 
 import dataclasses
+import itertools
 import json
 import math
 import pathlib
+import time
 
 from highwater_site import HighwaterSite
 from kafka_site import KafkaSite
@@ -159,31 +161,33 @@ class BarePath:
 
 
 WARM_UP_SLICES_MIN = 6
-WARM_UP_SLICES_MAX = 20
-WARM_UP_GAIN = 1.05
-WARM_UP_PATIENCE = 3
+WARM_UP_SLICES_MAX = 40
+# Of one processor, while a slice lasts.
+WARM_UP_COMPILING_MAX = 0.05
 WARM_UP_RATE = 20_000
 
 
-def warm(driver: KafkaDriver, load: Load, say) -> None:
-    """Loads Java brokers until they are no faster for it: a cold one gives a third.
+def warm(drivers: list[KafkaDriver], load: Load, say) -> None:
+    """Loads Java brokers until they compile no more: a cold one gives a third.
 
-    Slices of what will be measured, until three in a row are less than 5 % faster than the best
-    before them.
+    Slices of what will be measured, by each driver in turn, until in the last of each the compilers were nearly
+    idle. Throughput does not tell: on a shared machine it seems level while they take half a processor.
     """
-    best, no_faster = 0.0, 0
-    for number in range(1, WARM_UP_SLICES_MAX + 1):
+    quiet = 0
+    for number, driver in zip(range(1, WARM_UP_SLICES_MAX + 1), itertools.cycle(drivers)):
+        compiled, begun = driver.site.compiling_seconds(), time.monotonic()
         try:
             reached = warm_up_slice(driver, load, f"warm-up-{number}")
         except Failed as error:
             # Cold brokers may let the client wait too long. If it stays so, the measurements say it.
             say(f"warm-up {number} failed: {error}")
             continue
-        say(f"warm-up {number}: {reached:.0f} MB/s")
-        no_faster = no_faster + 1 if reached < WARM_UP_GAIN * best else 0
-        if number >= WARM_UP_SLICES_MIN and no_faster >= WARM_UP_PATIENCE:
-            break
-        best = max(best, reached)
+        compiling = (driver.site.compiling_seconds() - compiled) / (time.monotonic() - begun)
+        say(f"warm-up {number}: {reached:.0f} MB/s, compilers take {compiling:.0%} of a processor")
+        quiet = quiet + 1 if compiling < WARM_UP_COMPILING_MAX else 0
+        if number >= WARM_UP_SLICES_MIN and quiet >= len(drivers):
+            return
+    say(f"NOT WARM after {WARM_UP_SLICES_MAX} slices: the figures are lower than they could be")
 
 
 def warm_up_slice(driver: KafkaDriver, load: Load, topic: str) -> float:

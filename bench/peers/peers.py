@@ -86,7 +86,7 @@ def kafka(options: argparse.Namespace, load: Load) -> Iterator[dict]:
             "kafka synced": KafkaDriver(options.binary, site, PEERS["kafka synced"], FLUSH_EACH),
         }
         wait_until_whole(drivers["kafka"])
-        warm(drivers["kafka"], load, lambda text: say(f"kafka: {text}"))
+        warm([drivers[name] for name in KAFKAS if name in options.only], load, lambda text: say(f"kafka: {text}"))
         yield drivers
 
 

@@ -162,6 +162,17 @@ def cpu_seconds(pids: list[int]) -> float:
     return sum(map(ticks, stats)) / os.sysconf("SC_CLK_TCK")
 
 
+def thread_seconds(pids: list[int], name: str) -> float:
+    """The same of those of their threads that have this in their names, and have not ended."""
+    total = 0
+    for pid in pids:
+        for file in pathlib.Path(f"/proc/{pid}/task").glob("*/stat"):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                stat = file.read_text()
+                total += ticks(stat) if name in stat.rpartition(")")[0] else 0
+    return total / os.sysconf("SC_CLK_TCK")
+
+
 def disk_bytes(folder: pathlib.Path) -> int:
     """What lies below a folder. Files that vanish meanwhile do not count."""
     total = 0

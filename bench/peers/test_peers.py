@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import io
+import itertools
 import json
 import os
 import pathlib
@@ -239,25 +240,24 @@ class Loads(unittest.TestCase):
             loads.KafkaDriver("highwater", site, "", {}).prepare("t", loads.Load(1_024, 6, 4, 1.0, 3.0))
         self.assertEqual(asked, ["a:1", "b:2", "b:2"])
 
-    def test_warming_goes_on_while_it_gets_faster(self):
-        self.assertEqual(self.slices([50, 100, 150, 200, 250, 251, 252, 253, 254]), 8)
-        self.assertEqual(self.slices([50, 100, 90, 90, 150, 90, 90, 90, 90]), 8)
-        self.assertEqual(self.slices([100] * 9), loads.WARM_UP_SLICES_MIN)
-        self.assertEqual(self.slices([2**slice for slice in range(40)]), loads.WARM_UP_SLICES_MAX)
+    def test_warming_goes_on_until_the_compilers_are_idle_under_each_driver(self):
+        self.assertEqual(len(self.warmed([0.5] * 7 + [0.01, 0.2, 0.01, 0.01, 0.01])), 11)
+        self.assertEqual(len(self.warmed([0] * 9)), loads.WARM_UP_SLICES_MIN)
+        self.assertIn("NOT WARM", self.warmed([0.5] * loads.WARM_UP_SLICES_MAX)[-1])
 
     def test_a_slice_that_fails_warms_too(self):
-        driver, said = mock.Mock(), []
-        driver.produce.side_effect = [Failed("not acknowledged"), *({"bytes_per_second": 1e8} for _ in range(40))]
-        loads.warm(driver, loads.Load(1_024, 6, 4, 1.0, 3.0), said.append)
+        said = self.warmed([0] * 9, Failed("not acknowledged"))
         self.assertIn("warm-up 1 failed: not acknowledged", said)
         self.assertEqual(len(said), loads.WARM_UP_SLICES_MIN)
 
-    def slices(self, rates: list[float]) -> int:
+    def warmed(self, compiling: list[float], *first) -> list[str]:
+        """What is said of slices of a second, in which compilers take so much."""
         driver, said = mock.Mock(), []
-        # Each slice produces twice: as fast as it goes, and at a rate.
-        driver.produce.side_effect = [{"bytes_per_second": rate * 1e6} for rate in rates for _ in range(2)]
-        loads.warm(driver, loads.Load(1_024, 6, 4, 1.0, 3.0), said.append)
-        return len(said)
+        driver.site.compiling_seconds.side_effect = [seconds for share in compiling for seconds in (0, share)]
+        driver.produce.side_effect = itertools.chain(first, itertools.repeat({"bytes_per_second": 1e8}))
+        with mock.patch("time.monotonic", side_effect=itertools.count()):
+            loads.warm([driver, driver], loads.Load(1_024, 6, 4, 1.0, 3.0), said.append)
+        return said
 
 
 class Turns(unittest.TestCase):
@@ -399,6 +399,13 @@ class Processes(unittest.TestCase):
 
     def test_times_are_found_behind_any_name(self):
         self.assertEqual(processes.ticks("7 (a) b (c)) S 1 7 7 0 -1 4194560 1 2 3 4 250 50 6 7 20 0 1"), 300)
+
+    def test_threads_are_told_apart_by_their_names(self):
+        name = pathlib.Path("/proc/self/comm").read_text().strip()
+        while not processes.cpu_seconds([os.getpid()]) > 0.05:
+            pass
+        self.assertGreater(processes.thread_seconds([os.getpid()], name), 0)
+        self.assertEqual(processes.thread_seconds([os.getpid()], "CompilerThre"), 0)
 
     def test_a_port_that_is_taken_is_not_free(self):
         import socket

@@ -23,6 +23,10 @@ pub(super) enum Step {
     /// While the `begin` of the next file is on its way, entries of the file before are cut away,
     /// and what is left of it is to be sealed.
     CutAmidRoll,
+    /// While a write is on its way and the next one is laid out behind it, that step is taken.
+    LayOutAnd(&'static Step),
+    /// All entries that are not committed are taken back.
+    CutDeep,
     /// The log is replaced whole.
     Base,
     /// Everything is committed, and closed files are sealed.
@@ -39,10 +43,13 @@ pub(super) enum Step {
     Hold,
 }
 
-use Step::{Append, Base, Crash, Cut, CutAmidRoll, Fill, Hold, Idle, Promise, Retain, Seal, Wrap};
+use Step::{
+    Append, Base, Crash, Cut, CutAmidRoll, CutDeep, Fill, Hold, Idle, LayOutAnd, Promise, Retain,
+    Seal, Wrap,
+};
 
 /// What a node's life consists of, and what meets in it.
-pub(super) const SCRIPTS: [&[Step]; 10] = [
+pub(super) const SCRIPTS: [&[Step]; 11] = [
     &[Promise, Append, Append, Promise, Append, Idle, Append],
     &[Promise, Fill, Append, Seal, Fill, Seal, Retain, Append],
     &[Promise, Append, Append, Cut, Append, Cut, Cut, Idle, Append],
@@ -62,6 +69,17 @@ pub(super) const SCRIPTS: [&[Step]; 10] = [
         Promise, Fill, Fill, Fill, Fill, Seal, Retain, Fill, Fill, Seal, Retain, Fill, Append, Cut,
         Append, Crash, Append,
     ],
+    // What is laid out is written, though it was taken back.
+    &[
+        Promise,
+        Append,
+        LayOutAnd(&Cut),
+        Append,
+        LayOutAnd(&CutDeep),
+        Append,
+        LayOutAnd(&Base),
+        Append,
+    ],
 ];
 
 impl Step {
@@ -73,6 +91,11 @@ impl Step {
             Step::Fill => (0..5).for_each(|_| world.append_of(GROUP, 15_000)),
             Step::Cut => world.cut(GROUP),
             Step::CutAmidRoll => cut_amid_roll(world),
+            Step::LayOutAnd(step) => {
+                lay_out(world);
+                step.stage(world);
+            }
+            Step::CutDeep => world.cut_deep(GROUP),
             Step::Base => world.base(GROUP),
             Step::Seal => world.seal(GROUP),
             Step::Retain => world.retain(GROUP),
@@ -106,6 +129,15 @@ fn cut_amid_roll(world: &mut World) {
     world.cut_deep(GROUP);
     world.turn();
     world.seal(GROUP);
+}
+
+/// The second bodies are more in all than any world waits for before it lays them out.
+fn lay_out(world: &mut World) {
+    for count in [1, 100] {
+        (0..count).for_each(|_| world.append_of(GROUP, 200));
+        let node = world.node();
+        node.store.flush(node.now);
+    }
 }
 
 /// Units are one block here, of the half's sixteen; a start begins a half.

@@ -36,7 +36,8 @@ pub(super) struct Arguments {
     /// Where to make a temporary folder. A run writes for all of its time, and is removed behind it.
     #[arg(long, value_name = "FOLDER", default_value = ".")]
     dir: PathBuf,
-    /// How many tasks append side by side, each one record after the other.
+    /// How many tasks append side by side, each one record after the other. A partition refuses more while
+    /// 16 MiB wait for it, and that ends the run.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     tasks: u32,
     /// The size of a record's value, in bytes. Half of the tasks are in a write while the others gather for
@@ -50,11 +51,17 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     runs: u16,
     /// How long each run is counted, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 2.0, value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2.0, value_parser = some_seconds)]
     seconds: f64,
     /// How long the node is loaded before, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = seconds)]
     warm_up: f64,
+}
+
+fn some_seconds(text: &str) -> Result<f64, String> {
+    const LEAST: f64 = 0.001;
+    let valid = Some(seconds(text)?).filter(|it| *it >= LEAST);
+    valid.ok_or_else(|| "a millisecond at least".to_owned())
 }
 
 /// What the node did while it counted.
@@ -217,4 +224,15 @@ fn text(report: &Report) -> String {
         spread_text(&report.ratio_to_disk),
         spread_text(&report.disk_mb_per_second),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_takes_some_time() {
+        assert!(some_seconds("0").is_err());
+        assert_eq!(some_seconds("0.5"), Ok(0.5));
+    }
 }

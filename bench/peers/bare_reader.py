@@ -48,6 +48,8 @@ def read(files: list[pathlib.Path], rate: float, seconds: float) -> float:
     """Reads for so long, evenly at `rate` bytes a second if it can. Gives the rate that has arrived."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as beside:
         with socket.create_connection(listener.getsockname()) as connection:
+            # As Highwater has it on loopback.
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, b"reno")
             received, begun = beside.submit(receive, listener.accept()[0]), time.monotonic()
             send(connection, files, rate, begun + seconds)
         return received.result() / (time.monotonic() - begun)

@@ -53,7 +53,7 @@ impl Transport for Tcp {
     fn dial<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Link>> {
         Box::pin(async move {
             let stream = TcpStream::connect((host, port)).await?;
-            stream.set_nodelay(true)?;
+            highwater_net::tune_tcp(&stream)?;
             let (reader, writer) = stream.into_split();
             Ok(Link {
                 reader: Box::new(reader),

@@ -14,6 +14,7 @@ mod pem;
 mod ports;
 mod quic;
 mod suites;
+mod tcp;
 mod tls;
 
 pub use ca::{CERTIFICATE_DAYS, CaError, ClusterCa, Credentials};
@@ -23,6 +24,7 @@ pub use identity::{
 pub use pem::{PEM_BYTES_MAX, PemError};
 pub use ports::ReservedPorts;
 pub use quic::{Datagrams, UDP_RECEIVE_BYTES_WANTED, udp_receive_bytes};
+pub use tcp::tune_tcp;
 pub use tls::{
     ALPN_KAFKA, ALPN_PEER, ALPN_PEER_TCP, CertificateError, ClientTls, ListenerTls, PeerTls,
     TlsError, Trust, identity_of,

@@ -46,7 +46,7 @@ pub fn tcp(limits: &Limits, write_bytes: usize) -> Result<Ceiling> {
 fn tcp_run(run: Duration, write_bytes: usize) -> Result<Run> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut sender = TcpStream::connect(listener.local_addr()?)?;
-    sender.set_nodelay(true)?;
+    highwater_net::tune_tcp(&sender)?;
     let (receiver, _) = listener.accept()?;
     thread::scope(|scope| {
         let cpu = CpuMeter::start(&[std::process::id()])?;

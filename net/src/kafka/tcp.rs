@@ -55,13 +55,13 @@ impl TcpAcceptor {
         self.listener.local_addr()
     }
 
-    /// The next connection, with Nagle's algorithm off: answers are whole when they are written.
+    /// The next connection, [tuned](crate::tune_tcp).
     ///
     /// # Errors
     /// Those of accept(2). Most concern one connection or pass (`EMFILE`); go on after a pause.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, address) = self.listener.accept().await?;
-        stream.set_nodelay(true)?;
+        crate::tune_tcp(&stream)?;
         Ok((stream, address))
     }
 }

@@ -29,6 +29,7 @@ use super::{Goodbye, KEEP_ALIVE, Lost, Receiver, Sender, Target, Written};
 use crate::identity::NodeIdentity;
 use crate::kafka::bind_tcp;
 use crate::peer::PeerConfig;
+use crate::tcp::tune_tcp;
 use crate::tls::{self, CertificateError, PeerDialTls, PeerTls};
 
 /// How long to wait after accept(2) has failed: what is missing (a file descriptor, memory) is
@@ -125,7 +126,7 @@ impl TcpEndpoint {
             socket.bind(SocketAddr::new(self.from, 0))?;
         }
         let stream = socket.connect(address).await?;
-        stream.set_nodelay(true)?;
+        tune_tcp(&stream)?;
         Ok(stream)
     }
 
@@ -167,7 +168,7 @@ impl TcpIncoming {
     }
 
     pub(super) async fn accept(self, tls: &PeerTls) -> Result<TcpConnection, Lost> {
-        self.stream.set_nodelay(true).map_err(Lost::new)?;
+        tune_tcp(&self.stream).map_err(Lost::new)?;
         let acceptor = TlsAcceptor::from(tls.server.tcp.clone());
         let accepted = acceptor.accept(self.stream).await.map_err(Lost::new)?;
         Ok(TcpConnection::new(TlsStream::Server(accepted)))

@@ -398,11 +398,11 @@ pub(crate) enum Preparing {
     /// Nobody has asked for it.
     Idle,
     /// It is being made.
-    Making(Making),
+    Making(Box<Making>),
     /// There was no room; to be tried again.
     NoSpace(Duration),
     /// It waits to be begun.
-    Ready(Prepared),
+    Ready(Box<Prepared>),
 }
 
 impl Preparing {

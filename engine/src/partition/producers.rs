@@ -46,7 +46,7 @@ pub(crate) struct Producers {
     count: ProducerCount,
     tail: VecDeque<Appended>,
     /// What was told since the snapshot, while the log has holes.
-    mending: Option<Mending>,
+    mending: Option<Box<Mending>>,
 }
 
 /// What it takes to tell the batches behind a snapshot again, in order, once those in holes are
@@ -78,11 +78,11 @@ impl Producers {
     /// The same, of a log with holes: what is appended from now on is remembered until
     /// [`mended`](Producers::mended).
     pub(super) fn with_holes(mut self, snapshot: &[u8]) -> Producers {
-        self.mending = Some(Mending {
+        self.mending = Some(Box::new(Mending {
             at: self.at,
             snapshot: snapshot.to_vec(),
             batches: BTreeMap::new(),
-        });
+        }));
         self
     }
 

@@ -76,9 +76,9 @@ impl<S: Storage> Store<S> {
             .groups
             .get_mut(&group)
             .expect("the caller looked it up");
-        match state.preparing {
+        match &state.preparing {
             Preparing::Making(_) => return,
-            Preparing::NoSpace(at) if self.now < at => return,
+            Preparing::NoSpace(at) if self.now < *at => return,
             Preparing::Ready(prepared) if !prepared.may_be_written() => return,
             Preparing::Ready(prepared) => {
                 // Too small for what must go into it: it stays unused.
@@ -137,7 +137,7 @@ impl<S: Storage> Store<S> {
             ahead: room == 0,
             spare_file: None,
         };
-        state.preparing = Preparing::Making(making);
+        state.preparing = Preparing::Making(Box::new(making));
         self.making += 1;
         let step = if state.has_directory {
             first_step(&making)
@@ -148,7 +148,8 @@ impl<S: Storage> Store<S> {
     }
 
     pub(super) fn prepare_again(&mut self, group: GroupId, step: PrepareStep) {
-        if let Preparing::Making(making) = self.groups[&group].preparing {
+        if let Preparing::Making(making) = &self.groups[&group].preparing {
+            let making = **making;
             self.prepare_step(group, step, &making);
         }
     }
@@ -219,9 +220,10 @@ impl<S: Storage> Store<S> {
             .groups
             .get_mut(&group)
             .expect("a group outlives its operations");
-        let Preparing::Making(mut making) = state.preparing else {
+        let Preparing::Making(making) = &state.preparing else {
             unreachable!("a file is being made");
         };
+        let mut making = **making;
         let output = match (step, result) {
             (_, Ok(output)) => output,
             (PrepareStep::Create, Err(StorageError::Exists { .. })) => {
@@ -262,12 +264,12 @@ impl<S: Storage> Store<S> {
                 }
                 making.spare_file = Some(file);
                 making.identity.size = len;
-                state.preparing = Preparing::Making(making);
+                state.preparing = Preparing::Making(Box::new(making));
                 PrepareStep::Stamp
             }
             PrepareStep::Stamp => {
                 state.to_close.extend(making.spare_file.take());
-                state.preparing = Preparing::Making(making);
+                state.preparing = Preparing::Making(Box::new(making));
                 self.counters.files_recycled += 1;
                 PrepareStep::Rename
             }
@@ -287,7 +289,7 @@ impl<S: Storage> Store<S> {
                     unreachable!("opening answered {output:?}");
                 };
                 state.no_space = false;
-                state.preparing = Preparing::Ready(Prepared::new(file, &making));
+                state.preparing = Preparing::Ready(Box::new(Prepared::new(file, &making)));
                 self.making -= 1;
                 return;
             }

@@ -20,7 +20,7 @@ const TOLERATED: u32 = 2;
 
 /// Pieces are so many times as far apart as writes take too long (`docs/performance.md`, "A reader far
 /// behind").
-const GAIN: u32 = 4;
+const GAIN: u32 = 2;
 
 /// Over about how many writes the mean is taken.
 const WRITES_IN_MEAN: u32 = 64;

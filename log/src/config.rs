@@ -38,13 +38,13 @@ pub struct StoreConfig {
     /// are copied, one behind the other: their ends and the zeros before them would be too much of them.
     /// That is done as soon as so many bytes of them wait for a write to end.
     pub in_place_bytes: usize,
-    /// Whether sealed files are read from mappings; otherwise by direct reads. While writes go on, the first
+    /// Whether sealed files are read from mappings; otherwise by direct reads. The first
     /// reader of a file of 16 MiB or more reads directly either way.
     pub map_sealed: bool,
     /// How much may be [read in turn](crate::Store::read_in_turn) in a second however long writes queue,
     /// in bytes, beside four times what is written.
     pub replay_bytes_per_second: u64,
-    /// Mappings and open sealed files kept at most, each.
+    /// Mappings and open sealed files kept at most, each. A mapping of 16 MiB or more holds a descriptor, too.
     pub open_files_max: usize,
     /// How soon the synced position of a group that fell idle is pushed to the journal. Pushes are half of
     /// that apart at least, so one may come later by as much.

@@ -386,25 +386,23 @@ fn who_reads_a_log_through_has_the_disk_read_it_once() {
 }
 
 #[test]
-fn beside_writes_a_large_file_is_mapped_for_its_second_reader() {
-    for (pause, first_is_mapped) in [(Duration::ZERO, false), (Duration::from_millis(100), true)] {
-        let mapped = StoreConfig {
-            map_sealed: true,
-            ..config()
-        };
-        let mut node = on_disk(1, 17 * MIB, mapped);
-        node.now += GroupConfig::default().segment_age;
-        node.append_sized(GROUP, 1, 100);
-        node.settle();
-        seal_all(&mut node);
-        node.now += pause;
-        node.settle();
-        let mut is_mapped = || {
-            check_body(&node.read(GROUP, 1, 1).unwrap()[0]);
-            node.store.counters().mapped_bytes > 0
-        };
-        assert_eq!([is_mapped(), is_mapped()], [first_is_mapped, true]);
-    }
+fn a_large_file_is_mapped_for_its_second_reader() {
+    let mapped = StoreConfig {
+        map_sealed: true,
+        ..config()
+    };
+    let mut node = on_disk(1, 17 * MIB, mapped);
+    node.now += GroupConfig::default().segment_age;
+    node.append_sized(GROUP, 1, 100);
+    node.settle();
+    seal_all(&mut node);
+    node.now += Duration::from_secs(10);
+    node.settle();
+    let mut is_mapped = || {
+        check_body(&node.read(GROUP, 1, 1).unwrap()[0]);
+        node.store.counters().mapped_bytes > 0
+    };
+    assert_eq!([is_mapped(), is_mapped()], [false, true]);
 }
 
 /// Two reads in turn behind a write that has taken long: the first is done, the second waits.

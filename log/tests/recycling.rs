@@ -243,6 +243,37 @@ fn bytes_that_a_reader_holds_do_not_change() {
     assert!(node.store.counters().files_recycled > 0, "nobody reads now");
 }
 
+/// Sockets may have its pages, long after the last reader has let go of the mapping.
+#[test]
+fn a_large_file_that_was_mapped_is_not_used_again() {
+    for map_sealed in [false, true] {
+        let disk = MemoryDisk::new();
+        let config = StoreConfig {
+            map_sealed,
+            tail_cache_bytes: 0,
+            recycle_bytes: 1 << 30,
+            ..config()
+        };
+        format(&disk);
+        let (mut node, _) = open_with(MemoryStorage::new(&disk), config).unwrap();
+        node.create(GROUP);
+        node.append_sized(GROUP, 1, 17 << 20);
+        node.settle();
+        node.now += GroupConfig::default().segment_age;
+        fill(&mut node, GROUP, 1);
+        for _ in 0..2 {
+            node.read(GROUP, 1, 1).unwrap();
+        }
+        node.store.drop_group(GROUP).unwrap();
+        node.idle();
+        let has_the_entry = |path: &String| {
+            let contents = disk.contents(path).unwrap();
+            contents.windows(8).any(|it| it == b"entry 1 ")
+        };
+        assert_eq!(disk.files().iter().any(has_the_entry), !map_sealed);
+    }
+}
+
 #[test]
 fn a_read_under_way_ends_well_and_keeps_its_file() {
     for map_sealed in [false, true] {

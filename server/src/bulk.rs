@@ -6,19 +6,27 @@
 //!
 //! Only the copy is done there. It is the connection's task that waits for room in a socket, so a client
 //! that does not read holds up no other.
+//!
+//! Large batches of mapped files are not copied at all: the socket borrows their pages ([`MappedFiles`]).
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
+use highwater_log::storage::MappedFiles;
 use highwater_net::kafka::{ChunkWrite, Unsent};
+use tokio::io::Interest;
+use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::oneshot;
 
 /// From so many bytes on, a copy takes longer than the 75 µs to another thread and back (DESIGN.md
 /// section 7).
 const BULK_BYTES: usize = 256 << 10;
+
+/// From so many bytes on, a batch is lent: each takes a system call of its own, where small ones share one.
+const LENT_BYTES: usize = 48 << 10;
 
 /// The thread. It ends when this is dropped.
 #[derive(Debug)]
@@ -47,12 +55,12 @@ impl Drop for Joined {
 
 impl BulkSender {
     /// Fails when the system gives no thread.
-    pub(crate) fn start(name: String) -> io::Result<Self> {
+    pub(crate) fn start(name: String, files: MappedFiles) -> io::Result<Self> {
         let (jobs, waiting) = mpsc::channel::<Job>();
         let thread = thread::Builder::new().name(name).spawn(move || {
             for job in waiting {
                 // The connection may have ended.
-                let _ = job.left.send(fill(&job.socket, job.unsent));
+                let _ = job.left.send(fill(&job.socket, job.unsent, Some(&files)));
             }
         })?;
         Ok(Self {
@@ -97,7 +105,7 @@ impl ChunkWrite for Writer<'_> {
         while !unsent.is_empty() {
             self.socket.writable().await?;
             unsent = match unsent.len() < BULK_BYTES {
-                true => fill(&self.socket, unsent)?,
+                true => fill(&self.socket, unsent, None)?,
                 false => self.fill_beside(unsent).await?,
             };
         }
@@ -105,10 +113,15 @@ impl ChunkWrite for Writer<'_> {
     }
 }
 
-/// Writes what the socket has room for, without waiting, and gives the rest.
-fn fill(socket: &OwnedWriteHalf, mut unsent: Unsent) -> io::Result<Unsent> {
+/// Writes what the socket has room for, without waiting, and gives the rest. To lend from `files` may wait for
+/// the disk.
+fn fill(
+    socket: &OwnedWriteHalf,
+    mut unsent: Unsent,
+    files: Option<&MappedFiles>,
+) -> io::Result<Unsent> {
     while !unsent.is_empty() {
-        match socket.try_write_vectored(&unsent.slices()) {
+        match write_next(socket.as_ref(), &unsent.slices(), files) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
             written => unsent.advance(written?)?,
         }
@@ -116,8 +129,29 @@ fn fill(socket: &OwnedWriteHalf, mut unsent: Unsent) -> io::Result<Unsent> {
     Ok(unsent)
 }
 
+/// One system call: lends the first chunk, or copies those before the first that can be lent.
+fn write_next(
+    socket: &TcpStream,
+    chunks: &[IoSlice<'_>],
+    files: Option<&MappedFiles>,
+) -> io::Result<usize> {
+    let large = chunks.iter().enumerate();
+    let mut large = large.filter(|(_, chunk)| chunk.len() >= LENT_BYTES);
+    match large.find_map(|(at, chunk)| Some((at, files?.find(chunk)?))) {
+        Some((0, span)) => socket.try_io(Interest::WRITABLE, || span.send(socket)),
+        Some((at, _)) => socket.try_write_vectored(&chunks[..at]),
+        None => socket.try_write_vectored(chunks),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use highwater_log::storage::{
+        DataDirectory, Mapping, Op, Output, PortableStorage, Storage, Token,
+    };
+    use highwater_record::{Budget, BufferPool};
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
 
@@ -145,7 +179,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_does_not_read_holds_up_no_other() {
-        let sender = BulkSender::start("bulk".to_owned()).unwrap();
+        let sender = BulkSender::start("bulk".to_owned(), MappedFiles::default()).unwrap();
         let (mut stuck, _silent) = connection(&sender).await;
         let chunks = (0..=255).map(|byte| Bytes::from(vec![byte; usize::from(byte) * 701]));
         tokio::select! {
@@ -156,10 +190,66 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_is_gone_is_an_error() {
-        let sender = BulkSender::start("bulk".to_owned()).unwrap();
+        let sender = BulkSender::start("bulk".to_owned(), MappedFiles::default()).unwrap();
         let (mut writer, client) = connection(&sender).await;
         drop(client);
         writer.write_chunks(endless()).await.unwrap_err();
+    }
+
+    struct Mapped(Arc<dyn Mapping>);
+
+    impl AsRef<[u8]> for Mapped {
+        fn as_ref(&self) -> &[u8] {
+            self.0.bytes()
+        }
+    }
+
+    /// A large file `a`, no two pages of which are alike.
+    fn mapped(directory: &Arc<DataDirectory>) -> Bytes {
+        let contents: Vec<u8> = (0..4u32 << 20).flat_map(u32::to_le_bytes).collect();
+        std::fs::write(directory.path().join("a"), contents).unwrap();
+        let pool = BufferPool::new(Budget::new(1 << 20), directory.alignment());
+        let mut storage = PortableStorage::new(Arc::clone(directory), pool).unwrap();
+        storage.submit(Token(0), Op::Map { path: "a".into() });
+        storage.wait();
+        let mut done = Vec::new();
+        storage.poll(&mut done);
+        match done.remove(0).result {
+            Ok(Output::Mapped(mapping)) => Bytes::from_owner(Mapped(mapping)),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn what_is_lent_and_what_is_copied_arrives_in_order() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::create(folder.path()).unwrap();
+        let file = mapped(&directory);
+        let sender = BulkSender::start("bulk".to_owned(), directory.mapped_files().clone());
+        let chunks = (0..200).flat_map(|number| {
+            let batch = file.slice(number * 70_001..).slice(..number * 3_001);
+            [batch.clone(), batch, vec![7; number % 3 * 40_000].into()]
+        });
+        check_arrives(&sender.unwrap(), chunks.collect()).await;
+    }
+
+    /// Shown by what never happens to a sealed file: it is changed while the socket has its bytes.
+    #[tokio::test]
+    async fn a_large_batch_of_a_file_is_not_copied() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::create(folder.path()).unwrap();
+        let batch = mapped(&directory).slice(..LENT_BYTES);
+        let sender = BulkSender::start("bulk".to_owned(), MappedFiles::default()).unwrap();
+        let (writer, mut client) = connection(&sender).await;
+        writer.socket.writable().await.unwrap();
+        let unsent = Unsent::new(vec![batch]);
+        fill(&writer.socket, unsent, Some(directory.mapped_files())).unwrap();
+        let file = std::fs::File::options()
+            .write(true)
+            .open(folder.path().join("a"));
+        file.unwrap().write_all_at(&[9], 0).unwrap();
+        let is_changed = client.read_u8().await.unwrap() == 9;
+        assert_eq!(is_changed, directory.bypasses_page_cache());
     }
 
     #[tokio::test]

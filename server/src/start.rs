@@ -474,7 +474,8 @@ fn open_shard(common: &Arc<Common>, id: ShardId, sockets: Sockets) -> Result<Ope
     let acceptor = TcpAcceptor::new(sockets.clients).map_err(refused(common.kafka))?;
     let scrapes = sockets.metrics.map(tokio::net::TcpListener::from_std);
     let scrapes = scrapes.transpose().map_err(refused(common.metrics))?;
-    let bulk = BulkSender::start(format!("bulk-{}", id.0));
+    let files = common.data.mapped_files().clone();
+    let bulk = BulkSender::start(format!("bulk-{}", id.0), files);
     let bulk = bulk.map_err(|error| StartError::System(error.to_string()))?;
     let thread = Thread::new(Parts {
         id,

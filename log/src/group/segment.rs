@@ -7,7 +7,7 @@ use crate::group::written::WrittenSums;
 use crate::ids::{GroupId, LogIndex, Sequence};
 use crate::points::Points;
 use crate::prepare::Spare;
-use crate::storage::{FileId, Mapping};
+use crate::storage::{FileId, LARGE_FILE_BYTES, Mapping};
 use std::sync::{Arc, Weak};
 
 /// How far a file is.
@@ -54,6 +54,9 @@ pub(crate) struct Segment {
     pub(crate) mapping: Option<Arc<dyn Mapping>>,
     /// All mappings of it that may be alive, those that only readers hold among them.
     pub(crate) mapped: Vec<Weak<dyn Mapping>>,
+    /// Whether sockets may have borrowed its pages, which they keep for nobody knows how long
+    /// ([`MappedFiles`](crate::storage::MappedFiles)).
+    pub(crate) may_be_lent: bool,
     /// When it was last read, as the store counts reads.
     pub(crate) last_read: u64,
     /// Behind the furthest frame that a reader was given in this life.
@@ -97,18 +100,19 @@ impl Segment {
         self.mapped.retain(|mapping| mapping.strong_count() > 0);
         self.mapped.push(Arc::downgrade(mapping));
         self.mapping = Some(Arc::clone(mapping));
+        self.may_be_lent |= mapping.bytes().len() as u64 >= LARGE_FILE_BYTES;
     }
 
     /// The log lets go of it. What it is to others, if it can be made another file then: no reader has it
-    /// mapped. At least so long, for a sealed one ends with its footer.
+    /// mapped, and no socket may have its pages. At least so long, for a sealed one ends with its footer.
     pub(crate) fn let_go(&mut self) -> Option<Spare> {
         self.mapping = None;
         let len = match self.state {
             SegmentState::Sealed => self.written_end,
             SegmentState::Active | SegmentState::Closed => self.len,
         };
-        let mut mapped = self.mapped.iter();
-        mapped.all(|it| it.strong_count() == 0).then_some(Spare {
+        let is_mapped = self.mapped.iter().any(|it| it.strong_count() > 0);
+        (!is_mapped && !self.may_be_lent).then_some(Spare {
             group: self.group,
             sequence: self.sequence,
             len,

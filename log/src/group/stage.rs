@@ -753,6 +753,7 @@ impl Group {
             file: Some(prepared.file),
             mapping: None,
             mapped: Vec::new(),
+            may_be_lent: false,
             last_read: 0,
             read_end: 0,
             snapshot_at: None,

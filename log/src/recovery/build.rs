@@ -206,6 +206,7 @@ fn take_file(group: &mut Group, file: &FileImage, first: LogIndex, last: LogInde
         file: None,
         mapping: None,
         mapped: Vec::new(),
+        may_be_lent: false,
         last_read: 0,
         read_end: 0,
         snapshot_at: file.snapshot().map(|snapshot| snapshot.at),

@@ -10,6 +10,8 @@ use highwater_record::BufferMut;
 use rustix::fs::{self, AtFlags, FlockOperation, Mode, OFlags, StatxFlags};
 use rustix::io::{Errno, pread, pwrite};
 
+use super::MappedFiles;
+
 /// The file whose lock says that a process uses the directory. It stays empty.
 const LOCK: &str = "lock";
 
@@ -97,6 +99,9 @@ pub struct DataDirectory {
     alignment: usize,
     /// Why files are not read and written past the page cache, if they are not.
     buffered: Option<String>,
+    /// Whether the file system says what direct I/O must be aligned to.
+    has_direct_alignment: bool,
+    mapped: MappedFiles,
 }
 
 impl DataDirectory {
@@ -176,6 +181,8 @@ impl DataDirectory {
             access,
             alignment: 0,
             buffered: None,
+            has_direct_alignment: false,
+            mapped: MappedFiles::default(),
         };
         directory.probe()?;
         Ok(Arc::new(directory))
@@ -208,6 +215,19 @@ impl DataDirectory {
         self.buffered.as_deref()
     }
 
+    /// Whether direct I/O is known to go past the page cache here. tmpfs, for one, only takes the flag; those that
+    /// mean it have an alignment for it (`STATX_DIOALIGN`, statx(2), Linux 6.1).
+    #[must_use]
+    pub fn bypasses_page_cache(&self) -> bool {
+        self.buffered.is_none() && self.has_direct_alignment
+    }
+
+    /// Its files that are mapped, as far as sockets may borrow their pages.
+    #[must_use]
+    pub fn mapped_files(&self) -> &MappedFiles {
+        &self.mapped
+    }
+
     pub(super) fn root(&self) -> BorrowedFd<'_> {
         self.root.as_fd()
     }
@@ -234,6 +254,7 @@ impl DataDirectory {
         let direct = asked.map_or(0, |asked| {
             u64::from(asked.stx_dio_mem_align.max(asked.stx_dio_offset_align))
         });
+        self.has_direct_alignment = direct > 0;
         // Some network file systems report megabytes as their block, which is a wish.
         let block = if volume.f_frsize <= ALIGNMENT_MAX {
             volume.f_frsize

@@ -13,7 +13,8 @@ use std::os::fd::OwnedFd;
 
 use memmap2::{Advice, Mmap, MmapOptions};
 
-use super::{Mapping, StorageError, check};
+use super::lending::Listed;
+use super::{LARGE_FILE_BYTES, MappedFiles, Mapping, StorageError, check};
 
 /// How much of a file is read at once while writes go on, in bytes. Less keeps those waiting for
 /// hardly less, and takes readers more (`docs/performance.md`).
@@ -23,6 +24,8 @@ const PIECE_BYTES: usize = 512 << 10;
 #[derive(Debug)]
 pub(super) struct SealedMapping {
     path: String,
+    /// Dropped before the mapping.
+    listed: Option<Listed>,
     map: Mmap,
 }
 
@@ -37,10 +40,22 @@ impl SealedMapping {
         // as it is. Root with an editor is beyond what we can exclude; the bytes are plain
         // `u8`s under a checksum, so torn contents are detected and invalid ones impossible.
         let map = unsafe { options.len(len).map(file) };
-        match map {
-            Ok(map) => Ok(Self { path, map }),
-            Err(error) => Err(failed(path, "mmap", &error)),
+        let map = map.map_err(|error| failed(path.clone(), "mmap", &error))?;
+        if len as u64 >= LARGE_FILE_BYTES {
+            // Where the file system has large folios, a page is brought in and looked up once for 2 MiB
+            // instead of 512 times. A kernel without huge pages refuses.
+            let _ = map.advise(Advice::HugePage);
         }
+        Ok(Self {
+            path,
+            listed: None,
+            map,
+        })
+    }
+
+    /// Lets sockets borrow the pages of `file`, which this is the mapping of.
+    pub(super) fn lend(&mut self, file: OwnedFd, files: &MappedFiles) {
+        self.listed = Some(files.add(&self.map, file));
     }
 
     fn advise(&self, advice: Advice, offset: usize, len: usize) -> Result<(), StorageError> {

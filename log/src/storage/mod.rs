@@ -26,6 +26,7 @@ mod faults;
 mod faulty;
 mod files;
 mod front;
+mod lending;
 mod mapping;
 mod memory;
 mod op;
@@ -40,6 +41,8 @@ pub use directory::{Access, DataDirectory, DirectoryError};
 pub use error::{OpenError, StorageError};
 pub use faults::{FaultControl, FaultCounts, Faults};
 pub use faulty::FaultyStorage;
+pub(crate) use lending::LARGE_FILE_BYTES;
+pub use lending::{FileSpan, MappedFiles};
 pub use memory::{
     ChangeId, CrashImages, Granularity, Keep, MemoryDisk, MemoryStorage, PendingChange,
     PendingKind, SECTOR,

@@ -16,7 +16,7 @@ use rustix::io::{Errno, pread, pwrite, retry_on_intr};
 
 use super::directory::{Access, DIR_MODE, DataDirectory, FILE_MODE};
 use super::mapping::SealedMapping;
-use super::{DirEntry, Mapping, Output, Preparation, StorageError, check};
+use super::{DirEntry, LARGE_FILE_BYTES, Mapping, Output, Preparation, StorageError, check};
 
 /// Zeros are written in pieces of this size, in bytes. A disk does one thing after the other, and a
 /// synced write of a few KiB waits for the piece before it.
@@ -480,8 +480,11 @@ impl System {
         let fd = fs::openat(self.directory.root(), &path, flags, Mode::empty())
             .map_err(|error| failed(&path, "openat", error))?;
         let (_, len) = stat_file(&fd, &path)?;
-        let len = check::mappable(&path, len)?;
-        let mapping = SealedMapping::new(path, &fd, len)?;
+        let mappable = check::mappable(&path, len)?;
+        let mut mapping = SealedMapping::new(path, &fd, mappable)?;
+        if self.direct && self.directory.bypasses_page_cache() && len >= LARGE_FILE_BYTES {
+            mapping.lend(fd, self.directory.mapped_files());
+        }
         Ok(Answer::Other(Output::Mapped(Arc::new(mapping))))
     }
 

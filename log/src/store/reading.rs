@@ -21,7 +21,7 @@ use crate::group::Group;
 use crate::group::segment::{Segment, SegmentState};
 use crate::ids::{GroupId, LogIndex, Sequence, Ticket};
 use crate::paths;
-use crate::storage::{FileId, Mapping, Op, Output, Storage, StorageError};
+use crate::storage::{FileId, LARGE_FILE_BYTES, Mapping, Op, Output, Storage, StorageError};
 use walk::{Walk, Walked};
 
 /// The least that is read from a disk at a time, in bytes, unless frames are known to end sooner.
@@ -32,14 +32,6 @@ const READ_BYTES_MAX: usize = 8 << 20;
 
 /// For how long after a write another one is expected, so that reads leave it room on the disk.
 pub(super) const WRITES_GO_ON: Duration = Duration::from_secs(1);
-
-/// For how long after a write files are [passed through](ReadJob::passes_through). Short, since each
-/// millisecond behind the last one is a megabyte that the next reader misses in the page cache.
-const PASSED_THROUGH_FOR: Duration = Duration::from_millis(25);
-
-/// From which size on a sealed file is [passed through](ReadJob::passes_through), in bytes. A smaller one
-/// is not worth a descriptor beside its mapping.
-const LARGE_FILE_BYTES: u64 = 16 << 20;
 
 /// A read that is under way.
 #[derive(Debug)]
@@ -247,15 +239,13 @@ impl<S: Storage> Store<S> {
         self.read_clock += 1;
         let clock = self.read_clock;
         let map_sealed = self.config.map_sealed;
-        let beside_writes = self.wrote_within(PASSED_THROUGH_FOR);
         let group = job.group;
         let segment = self
             .segment_of_job(&job)
             .expect("the read begins in this file");
         segment.last_read = clock;
-        let mapped = map_sealed
-            && segment.state == SegmentState::Sealed
-            && !(beside_writes && job.passes_through(segment));
+        let mapped =
+            map_sealed && segment.state == SegmentState::Sealed && !job.passes_through(segment);
         let (mapping, file) = (segment.mapping.clone(), segment.file);
         // Whoever seals it later writes by the same id.
         let write = !segment.protected;
@@ -610,8 +600,8 @@ fn first_len(segment: &Segment, position: u64, from: LogIndex, max_bytes: usize)
 
 impl ReadJob {
     /// Whether it is the first to come this far in a large file. What was written directly is not in the
-    /// page cache, and to bring it there takes processor and disk twice the time of a direct read. While
-    /// writes need both, that is left to whoever shows that it is wanted again.
+    /// page cache, and to bring it there takes twice the processor time of a direct read, or more. That is
+    /// left to whoever shows that it is wanted again.
     fn passes_through(&self, segment: &Segment) -> bool {
         segment.written_end >= LARGE_FILE_BYTES
             && self.position + u64_of(self.len) > segment.read_end

@@ -1,6 +1,8 @@
 //! What only storages on a real file system must do.
 
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use highwater_log::storage::{
@@ -308,4 +310,54 @@ fn a_storage_that_is_dropped_ends_its_threads_and_frees_the_lock() {
         storage.flush();
     }
     scratch.open();
+}
+
+/// Makes a file of so many MiB that begins with [`Driver::blocks`].
+fn file_of(disk: &mut Driver, path: &str, mebibytes: u64) -> FileId {
+    let file = disk.create_and_open(path, (mebibytes << 20) / disk.block());
+    disk.write(file, 0, &disk.blocks(4, 1));
+    file
+}
+
+#[test]
+fn only_large_files_that_are_written_directly_are_lent() {
+    let scratch = Scratch::new();
+    let directory = scratch.open();
+    let files = directory.mapped_files();
+    let mut disk = Driver::new(Box::new(portable(directory.clone(), 1 << 20)));
+    file_of(&mut disk, "large", 16);
+    file_of(&mut disk, "small", 15);
+    let (large, small) = (disk.map("large"), disk.map("small"));
+    let is_lent = files.find(large.bytes()).is_some();
+    assert_eq!(is_lent, directory.bypasses_page_cache());
+    assert!(files.find(small.bytes()).is_none());
+    assert!(files.find(&[0; 100]).is_none());
+
+    // It is likely to get the address that the last one had.
+    drop(large);
+    let pool = BufferPool::new(Budget::new(1 << 20), directory.alignment());
+    let buffered = PortableStorage::buffered(directory.clone(), pool).expect("threads are left");
+    let mapping = Driver::new(Box::new(buffered)).map("large");
+    assert!(files.find(mapping.bytes()).is_none());
+}
+
+/// What a later life does that recycles the file, and knows nothing of the socket.
+#[test]
+fn a_direct_write_leaves_lent_pages_as_they_are() {
+    let scratch = Scratch::new();
+    let directory = scratch.open();
+    if !directory.bypasses_page_cache() {
+        return eprintln!("skipped: nothing is lent on this file system");
+    }
+    let mut disk = Driver::new(Box::new(portable(directory.clone(), 1 << 20)));
+    let file = file_of(&mut disk, "a", 16);
+    let mapping = disk.map("a");
+    let (sending, mut receiving) = UnixStream::pair().expect("descriptors are left");
+    let span = directory.mapped_files().find(&mapping.bytes()[77..10_077]);
+    assert_eq!(span.expect("it is lent").send(sending).ok(), Some(10_000));
+    drop(mapping);
+    disk.write(file, 0, &disk.blocks(4, 2));
+    let mut received = Vec::new();
+    receiving.read_to_end(&mut received).expect("it was sent");
+    assert!(received == disk.blocks(4, 1)[77..10_077]);
 }

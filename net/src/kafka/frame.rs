@@ -257,7 +257,7 @@ impl Unsent {
         self.chunks.is_empty()
     }
 
-    /// What to hand to the next writev(2).
+    /// What to hand to the next writev(2): the first chunks, each whole.
     #[must_use]
     pub fn slices(&self) -> Vec<IoSlice<'_>> {
         let next = self.chunks.iter().take(SLICES_MAX);

@@ -49,8 +49,8 @@ pub const OPTIONS: &[OptionDoc] = &[
     },
     OptionDoc {
         key: "node.map_sealed",
-        text: "Read sealed files through read-only mappings; else with `pread`. While the node \
-               writes, the first reader of a large file bypasses the page cache either way.",
+        text: "Read sealed files through read-only mappings; else with `pread`. The first reader \
+               of a large file bypasses the page cache either way.",
     },
     OptionDoc {
         key: "node.replay_bytes_per_second",

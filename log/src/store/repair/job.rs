@@ -256,6 +256,7 @@ impl RepairJob {
             file: None,
             mapping: None,
             mapped: Vec::new(),
+            may_be_lent: false,
             last_read: 0,
             read_end: 0,
             snapshot_at: None,

@@ -31,9 +31,17 @@ use ceilings::{Ceilings, REPLICAS};
 /// disk.
 const SEGMENT_BYTES: &str = "134217728";
 
+/// What a partition retains where files are steady and nothing is read back: twenty seconds of warming up would
+/// take 30 GB otherwise.
+const RETENTION_BYTES: &str = "268435456";
+
 /// What the nodes keep to be recycled where files are steady, in bytes: all that a run writes at a
 /// gigabyte a second and more.
 const RECYCLE_BYTES: u64 = 16 << 30;
+
+/// But no more than this part of the disk's free room each. Beside what three nodes keep lie the files of the bare
+/// path, and those of a thousand partitions, which have no use for large ones.
+const RECYCLE_DIVISOR: u64 = 12;
 
 /// What to measure.
 #[derive(Debug, Clone)]
@@ -259,7 +267,10 @@ pub async fn run(
     };
     let recycle_bytes = match suite.files {
         Files::Fresh => 0,
-        Files::Steady => RECYCLE_BYTES,
+        Files::Steady => {
+            let volume = rustix::fs::statvfs(folder)?;
+            RECYCLE_BYTES.min(volume.f_bavail * volume.f_frsize / RECYCLE_DIVISOR)
+        }
     };
     let own = [
         format!("peer_transport={transport}"),
@@ -336,12 +347,15 @@ struct Run {
 
 impl Measured<'_> {
     /// Each run has a topic of its own.
-    async fn topic(&mut self, partitions: u32) -> Result<TopicName> {
+    async fn topic(&mut self, partitions: u32, goal: Goal) -> Result<TopicName> {
         self.topics += 1;
         let topic = TopicName::new(&format!("bench-{}", self.topics))?;
-        let new = NewTopic::new(&topic)
+        let mut new = NewTopic::new(&topic)
             .partitions(partitions)
             .config("segment.bytes", SEGMENT_BYTES);
+        if self.suite.files == Files::Steady && matches!(goal, Goal::Produce) {
+            new = new.config("retention.bytes", RETENTION_BYTES);
+        }
         self.client.admin().create_topic(new).await?;
         Ok(topic)
     }
@@ -369,7 +383,7 @@ impl Measured<'_> {
 
     /// Fills a topic and deletes it: the next run has its files, if they are kept.
     async fn run(&mut self, shape: Shape, goal: Goal) -> Result<Run> {
-        let topic = self.topic(shape.partitions).await?;
+        let topic = self.topic(shape.partitions, goal).await?;
         let rate = match goal {
             Goal::Latency { rate } => Some(rate),
             Goal::Produce | Goal::ProduceAndConsume => None,

@@ -105,7 +105,8 @@ class Comparison:
             return None
 
     def _cells(self, number: int, name: str, driver: KafkaDriver | NatsDriver | BarePath) -> None:
-        paced = dataclasses.replace(self.load, rate=self.options.rate)
+        linger_ms = self.options.kafka_linger_ms if name in KAFKAS else self.options.linger_ms
+        paced = dataclasses.replace(self.load, rate=self.options.rate, linger_ms=linger_ms)
         if isinstance(driver, BarePath):
             self._cell(number, name, "latency", lambda: driver.latency(paced))
             self._cell(number, name, "throughput", lambda: driver.measure(self.load))
@@ -113,9 +114,10 @@ class Comparison:
             return
         with self._topic(driver, number, name) as topic:
             if topic and self._cell(number, name, "throughput", lambda: driver.produce(topic, self.load)):
-                # What others have written lies in the page cache; what Highwater has does so once it was read.
-                if self._cell(number, name, "consume", lambda: driver.consume(topic)):
-                    self._cell(number, name, "consume again", lambda: driver.consume(topic))
+                # What others have written lies in the page cache. Highwater's second reader brings it there.
+                for cell in ("consume", "consume second", "consume third"):
+                    if not self._cell(number, name, cell, lambda: driver.consume(topic)):
+                        break
         if isinstance(driver, KafkaDriver):
             with self._topic(driver, number, name) as topic:
                 if topic:
@@ -166,8 +168,8 @@ class Comparison:
         names = [name for name in PEERS if name in self.options.only]
         theirs = [name for name in names if name not in OURS and name not in self.results.absent]
         print(f"medians of {self.options.runs} runs [least-most], {self.options.seconds:g} s each; records of "
-              f"{self.options.record_bytes} bytes; latency at {self.options.rate:,} records/s, linger "
-              f"{self.options.linger_ms:g} ms where Kafka's protocol is spoken")
+              f"{self.options.record_bytes} bytes; latency at {self.options.rate:,} records/s, linger of Highwater "
+              f"{self.options.linger_ms:g} ms, of Kafka {self.options.kafka_linger_ms:g}")
         print(table(self.results, names))
         print()
         print(ratio_table(self.results, [name for name in OURS if name in names], theirs))

@@ -29,6 +29,7 @@ from report import medians
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 # No peer writes more than this here, in bytes a second of all replicas.
 WRITTEN_MAX = 2_000_000_000
+CONGESTION_CONTROL = pathlib.Path("/proc/sys/net/ipv4/tcp_congestion_control")
 
 
 def parse() -> argparse.Namespace:
@@ -38,7 +39,8 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, help="how long each is counted [10]")
     parser.add_argument("--warm-up", type=float, help="how long nothing is counted before [3]")
     parser.add_argument("--rate", type=int, default=20_000, help="records a second for latency")
-    parser.add_argument("--linger-ms", type=float, default=1, help="for latency, where Kafka is spoken [1]")
+    parser.add_argument("--linger-ms", type=float, default=1, help="for latency, of Highwater and the bare path [1]")
+    parser.add_argument("--kafka-linger-ms", type=float, default=1, help="the same of Kafka [1]")
     parser.add_argument("--files", choices=["fresh", "steady"], default="fresh",
                         help="whether Highwater's files are made for a run, or were those of a deleted topic [fresh]")
     parser.add_argument("--record-bytes", type=int, default=1_024)
@@ -71,7 +73,7 @@ def check(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     if not os.access(options.binary, os.X_OK):
         parser.error(f"{options.binary} is not there: cargo build --release")
     above_zero = [options.runs, options.seconds, options.rate, options.record_bytes, options.partitions, options.producers]
-    if min(above_zero) <= 0 or min(options.warm_up, options.linger_ms) < 0:
+    if min(above_zero) <= 0 or min(options.warm_up, options.linger_ms, options.kafka_linger_ms) < 0:
         parser.error("runs, seconds, rate, sizes and counts are above 0")
     need = written_max(options)
     if shutil.disk_usage(options.dir).free < need:
@@ -86,6 +88,8 @@ def main() -> None:
     print(f"all processes share this machine and its disk; files of Highwater and of the bare path are "
           f"{options.files}, of others fresh",
           flush=True)
+    print(f"TCP's congestion control is {CONGESTION_CONTROL.read_text().strip()} where Kafka and NATS send, "
+          "reno where Highwater and its client do", flush=True)
     comparison = Comparison(options)
     with said_in_a_line(), kept_touched(written_max(options)):
         comparison.measure()

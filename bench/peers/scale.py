@@ -109,6 +109,7 @@ def idle(there: HighwaterSite, memory_before: int) -> str:
 def many_partitions(options: argparse.Namespace) -> Iterator[str]:
     topics = [f"many-{number}" for number in range(options.partitions // PARTITIONS_OF_A_TOPIC)]
     with site(options, nodes=3) as there:
+        time.sleep(SETTLE_S)
         memory = own_bytes(there.servers.pids)
         begun = time.monotonic()
         for topic in topics:

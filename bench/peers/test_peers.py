@@ -295,8 +295,8 @@ class Turns(unittest.TestCase):
 
     def compare(self, *names: str, runs: int = 1) -> Comparison:
         options = argparse.Namespace(only=names, runs=runs, rate=20_000, record_bytes=1_024, partitions=6,
-                                     producers=4, warm_up=1.0, seconds=3.0, linger_ms=1, files="fresh",
-                                     binary="highwater", dir=self.folder)
+                                     producers=4, warm_up=1.0, seconds=3.0, linger_ms=0.25, kafka_linger_ms=1,
+                                     files="fresh", binary="highwater", dir=self.folder)
         comparison = Comparison(options)
         comparison.measure()
         return comparison
@@ -331,6 +331,14 @@ class Turns(unittest.TestCase):
         words = " ".join(map(str, run.call_args.args[0]))
         self.assertIn("bench limits pipeline --dir", words)
         self.assertIn("--files fresh --runs 1 --warm-up 1.0 --seconds 3.0", words)
+
+    def test_kafka_lingers_as_it_is_told_whatever_highwater_does(self):
+        site = lambda options, load: contextlib.nullcontext(self.drivers)
+        self.drivers["kafka"].site.servers.pids = []
+        with mock.patch("peers.kafka", site):
+            self.compare("highwater tcp", "kafka")
+        for name, linger_ms in (("highwater tcp", 0.25), ("kafka", 1)):
+            self.assertEqual(self.drivers[name].produce.call_args.args[1].linger_ms, linger_ms)
 
     def test_the_bare_path_is_sent_what_comes_in_a_linger_as_one_batch(self):
         said = {"mb_per_second": {"median": 10.24}, "latency": {"p50_us": 900}}

@@ -238,17 +238,21 @@ mod tests {
     async fn a_large_batch_of_a_file_is_not_copied() {
         let folder = tempfile::tempdir().unwrap();
         let directory = DataDirectory::create(folder.path()).unwrap();
-        let batch = mapped(&directory).slice(..LENT_BYTES);
-        let sender = BulkSender::start("bulk".to_owned(), MappedFiles::default()).unwrap();
-        let (writer, mut client) = connection(&sender).await;
-        writer.socket.writable().await.unwrap();
-        let unsent = Unsent::new(vec![batch]);
-        fill(&writer.socket, unsent, Some(directory.mapped_files())).unwrap();
-        let file = std::fs::File::options()
-            .write(true)
-            .open(folder.path().join("a"));
-        file.unwrap().write_all_at(&[9], 0).unwrap();
-        let is_changed = client.read_u8().await.unwrap() == 9;
+        let batch = mapped(&directory).slice(..BULK_BYTES);
+        let sender =
+            BulkSender::start("bulk".to_owned(), directory.mapped_files().clone()).unwrap();
+        let (mut writer, mut client) = connection(&sender).await;
+        let mut read = vec![0; BULK_BYTES];
+        let change_and_read = async {
+            client.peek(&mut [0]).await?;
+            let file = std::fs::File::options()
+                .write(true)
+                .open(folder.path().join("a"))?;
+            file.write_all_at(&[9], 0)?;
+            client.read_exact(&mut read).await
+        };
+        tokio::try_join!(writer.write_chunks(vec![batch]), change_and_read).unwrap();
+        let is_changed = read[0] == 9;
         assert_eq!(is_changed, directory.bypasses_page_cache());
     }
 

@@ -2,8 +2,8 @@
 //! (sendfile(2)).
 //!
 //! A socket keeps such pages until its peer has them, and on loopback until that has read them. Nobody is
-//! told when. So they must never change: the log does not recycle a file of [`LARGE_FILE_BYTES`] that
-//! it has mapped. A later life cannot know of that; but only those files are lent that are written past the
+//! told when. So they must never change: the log does not recycle a file of [`LARGE_FILE_BYTES`] or more
+//! that it has mapped. A later life cannot know of that; but only those files are lent that are written past the
 //! page cache, which takes pages from a file and leaves them as they are.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,8 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// From which size on a mapped file is worth a descriptor beside its mapping, in bytes.
+/// From which size on a sealed file is worth a descriptor beside its mapping, in bytes: to be read directly first,
+/// and to be lent.
 pub(crate) const LARGE_FILE_BYTES: u64 = 16 << 20;
 
 /// The large files of a [`DataDirectory`](super::DataDirectory) that are mapped. Clones are the same list.

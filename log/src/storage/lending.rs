@@ -91,3 +91,22 @@ impl FileSpan<'_> {
         Ok(sent?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Else whatever gets that address next would be sent from the wrong file.
+    #[test]
+    fn bytes_are_found_within_their_mapping_and_while_it_is_listed() {
+        let (files, memory) = (MappedFiles::default(), [0; 300]);
+        let listed = files.add(&memory[100..200], tempfile::tempfile().unwrap().into());
+        let offset = |bytes| files.find(bytes).map(|span| span.offset);
+        assert_eq!(offset(&memory[100..200]), Some(0));
+        assert_eq!(offset(&memory[150..160]), Some(50));
+        assert_eq!(offset(&memory[99..150]), None);
+        assert_eq!(offset(&memory[150..201]), None);
+        drop(listed);
+        assert_eq!(offset(&memory[150..160]), None);
+    }
+}

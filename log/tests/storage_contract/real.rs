@@ -333,8 +333,6 @@ fn only_large_files_that_are_written_directly_are_lent() {
     assert!(files.find(small.bytes()).is_none());
     assert!(files.find(&[0; 100]).is_none());
 
-    // It is likely to get the address that the last one had.
-    drop(large);
     let pool = BufferPool::new(Budget::new(1 << 20), directory.alignment());
     let buffered = PortableStorage::buffered(directory.clone(), pool).expect("threads are left");
     let mapping = Driver::new(Box::new(buffered)).map("large");

@@ -279,9 +279,9 @@ enum Work {
 /// How far a submission went.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Submitted {
-    /// The kernel has all that fits.
+    /// The kernel has all that fits, and has run all that it had deferred.
     All,
-    /// It is out of memory for the moment: ask again.
+    /// It is out of memory for the moment, or has more deferred than it runs in one call: ask again.
     Later,
 }
 
@@ -350,22 +350,32 @@ impl Ring {
             };
             self.push(operation);
         }
-        let queue = self.ring.submission();
-        if queue.is_empty() && !queue.taskrun() && !queue.cq_overflow() {
+        if !self.needs_entering() {
             return Submitted::All;
         }
-        drop(queue);
         let submitted = self.ring.submit();
         counters.ring_submissions += u64::from(submitted.as_ref().is_ok_and(|count| *count > 0));
         match submitted {
-            Ok(_) if self.ring.submission().is_empty() => Submitted::All,
-            Ok(_) => Submitted::Later,
+            // The kernel signals when it begins to defer, and for completions. Of work that it has left
+            // behind some that completed nothing, such as writes that were begun again, it says no more.
+            Ok(_) if self.needs_entering() => Submitted::Later,
+            Ok(_) => Submitted::All,
             Err(error) => match error.raw_os_error() {
                 Some(libc::EAGAIN | libc::EBUSY | libc::EINTR | libc::ENOMEM) => Submitted::Later,
                 // All others speak of a broken ring, whose operations have an unknown fate.
                 _ => panic!("io_uring_enter failed: {error}"),
             },
         }
+    }
+
+    fn needs_entering(&mut self) -> bool {
+        !self.ring.submission().is_empty() || self.has_deferred()
+    }
+
+    /// Whether the kernel has work or completions that wait for this thread to call it.
+    fn has_deferred(&mut self) -> bool {
+        let queue = self.ring.submission();
+        queue.taskrun() || queue.cq_overflow()
     }
 
     /// Puts an operation into a free slot and into the submission queue.
@@ -389,11 +399,7 @@ impl Ring {
 
     /// Takes completions from the ring.
     fn reap(&mut self, front: &mut Front) {
-        let taskrun = {
-            let queue = self.ring.submission();
-            queue.taskrun() || queue.cq_overflow()
-        };
-        if taskrun {
+        if self.has_deferred() {
             self.submit(&mut front.counters);
         }
         while let Some((user_data, result)) = self.next_completion() {
@@ -632,7 +638,12 @@ fn no_ring(what: &'static str, error: &std::io::Error) -> OpenError {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Shutdown;
     use std::os::fd::OwnedFd;
+    use std::os::unix::net::UnixStream;
+
+    use highwater_record::Budget;
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
     use super::*;
 
@@ -752,6 +763,47 @@ mod tests {
         }
         let end = ends(again.proceed(-libc::EAGAIN, BLOCK));
         assert!(matches!(end, Err(StorageError::Io { .. })), "{end:?}");
+    }
+
+    /// The kernel runs twenty pieces of deferred work in a call. It signals when the first is deferred,
+    /// and when one completes an operation; a write that is only begun again completes none. Polls
+    /// that keep their success to themselves stand in for such writes here.
+    #[test]
+    fn deferred_work_that_completes_nothing_does_not_leave_the_owner_asleep() {
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::create(scratch.path()).unwrap();
+        let pool = BufferPool::new(Budget::new(1 << 20), directory.alignment());
+        let mut storage = match UringStorage::new(directory, pool) {
+            Err(why @ (OpenError::NoRing { .. } | OpenError::Buffered { .. })) => {
+                return println!("skipped: {why}");
+            }
+            opened => opened.unwrap(),
+        };
+        if !storage.ring.ring.params().is_setup_single_issuer() {
+            return println!("skipped: this kernel defers nothing");
+        }
+        let (polled, trigger) = UnixStream::pair().unwrap();
+        let silent = opcode::PollAdd::new(types::Fd(polled.as_raw_fd()), libc::POLLIN as u32)
+            .build()
+            .flags(squeue::Flags::SKIP_SUCCESS)
+            .user_data(u64::MAX);
+        for _ in 0..4 * RING_ENTRIES {
+            // SAFETY: the entry names no memory, and the kernel takes its descriptor in the next line.
+            unsafe { storage.ring.ring.submission().push(&silent) }.unwrap();
+            storage.ring.ring.submit().unwrap();
+        }
+        trigger.shutdown(Shutdown::Write).unwrap();
+
+        storage.wake.wait();
+        while is_readable(storage.event_fd()) {
+            storage.poll(&mut Vec::new());
+        }
+        assert!(!storage.ring.ring.submission().taskrun(), "work is left");
+    }
+
+    fn is_readable(fd: BorrowedFd<'_>) -> bool {
+        let mut fds = [PollFd::new(&fd, PollFlags::IN)];
+        poll(&mut fds, Some(&Timespec::default())).unwrap() == 1
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The suite that `bench cluster` runs: the machine's own rates, then the cluster's, in one run.
 
 mod ceilings;
+mod variants;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::latency::Percentiles;
 use crate::limits::Ceiling;
 use crate::limits::disk::Limit;
 use crate::pipeline::{
-    self, BLOCK_BYTES, BarePath, Files, PARTITIONS_MAX, PeerTransport, PipelineLoad, PipelineReport,
+    self, BLOCK_BYTES, BarePath, Files, PeerTransport, PipelineLoad, PipelineReport,
 };
 use crate::probe::DiskProbe;
 use crate::produce::{ProduceLoad, ProduceReport, produce};
@@ -29,11 +30,10 @@ use ceilings::{Ceilings, REPLICAS};
 
 /// Bytes of a topic's log files: what is prepared ahead for all replicas must find room on one
 /// disk.
-const SEGMENT_BYTES: &str = "134217728";
+const SEGMENT_BYTES: u64 = 128 << 20;
 
-/// What a partition retains where files are steady and nothing is read back: twenty seconds of warming up would
-/// take 30 GB otherwise.
-const RETENTION_BYTES: &str = "268435456";
+/// What a partition retains where nothing is read back, and files are steady or it is written to in many turns.
+const RETENTION_BYTES: u64 = 2 * SEGMENT_BYTES;
 
 /// What the nodes keep to be recycled where files are steady, in bytes: all that a run writes at a
 /// gigabyte a second and more.
@@ -73,15 +73,6 @@ pub struct Suite {
     /// Told what gets through, while it runs.
     pub progress: Arc<Progress>,
 }
-
-/// Partitions of the variant with many: as many as the bare path can have.
-const MANY_PARTITIONS: u32 = PARTITIONS_MAX as u32;
-
-/// Batches that a thousand partitions fill, in bytes.
-const SMALL_BATCH_BYTES: usize = 64 << 10;
-
-/// The size of a small record, in bytes.
-const SMALL_RECORD_BYTES: usize = 100;
 
 /// What is sent, and where to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -346,15 +337,20 @@ struct Run {
 }
 
 impl Measured<'_> {
-    /// Each run has a topic of its own.
-    async fn topic(&mut self, partitions: u32, goal: Goal) -> Result<TopicName> {
+    /// A new topic, with files of `segment_bytes`.
+    async fn topic(
+        &mut self,
+        partitions: u32,
+        segment_bytes: u64,
+        retention_bytes: Option<u64>,
+    ) -> Result<TopicName> {
         self.topics += 1;
         let topic = TopicName::new(&format!("bench-{}", self.topics))?;
         let mut new = NewTopic::new(&topic)
             .partitions(partitions)
-            .config("segment.bytes", SEGMENT_BYTES);
-        if self.suite.files == Files::Steady && matches!(goal, Goal::Produce) {
-            new = new.config("retention.bytes", RETENTION_BYTES);
+            .config("segment.bytes", segment_bytes.to_string());
+        if let Some(bytes) = retention_bytes {
+            new = new.config("retention.bytes", bytes.to_string());
         }
         self.client.admin().create_topic(new).await?;
         Ok(topic)
@@ -383,7 +379,11 @@ impl Measured<'_> {
 
     /// Fills a topic and deletes it: the next run has its files, if they are kept.
     async fn run(&mut self, shape: Shape, goal: Goal) -> Result<Run> {
-        let topic = self.topic(shape.partitions, goal).await?;
+        let is_retained = self.suite.files == Files::Steady && matches!(goal, Goal::Produce);
+        let retention_bytes = is_retained.then_some(RETENTION_BYTES);
+        let topic = self
+            .topic(shape.partitions, SEGMENT_BYTES, retention_bytes)
+            .await?;
         let rate = match goal {
             Goal::Latency { rate } => Some(rate),
             Goal::Produce | Goal::ProduceAndConsume => None,
@@ -414,93 +414,6 @@ impl Measured<'_> {
             disk: disk.map(|latencies| latencies.percentiles()),
             stolen,
         })
-    }
-
-    /// Other loads, each beside what it is compared with.
-    async fn variants(
-        &mut self,
-        nodes: u16,
-        show: &mut impl FnMut(Figure) -> Result<()>,
-    ) -> Result<()> {
-        let own = self.suite.shape();
-        let one = Shape {
-            producers: 1,
-            ..own
-        };
-        let small = Shape {
-            record_bytes: SMALL_RECORD_BYTES,
-            ..own
-        };
-        self.variants_of(own, &[one, small], None, show).await?;
-        // Files are small at first, and grow as they are filled: with so many that takes some twenty
-        // seconds. Whoever comes after them has as long to get over their being deleted.
-        let few = Shape {
-            batch_bytes: SMALL_BATCH_BYTES,
-            memory_bytes: 2 * own.memory_bytes,
-            warm_up: own.warm_up * 10,
-            ..own
-        };
-        let many = Shape {
-            partitions: MANY_PARTITIONS,
-            ..few
-        };
-        let load = PipelineLoad {
-            batch_bytes: many.batch_bytes,
-            partitions: PARTITIONS_MAX,
-            ..ceilings::pipeline_load(self.suite)
-        };
-        let bare = match nodes >= REPLICAS {
-            true => Some(self.processes.bare_path(self.folder, &load).await?),
-            false => None,
-        };
-        self.variants_of(few, &[many], bare, show).await
-    }
-
-    /// Loads in turns with the one that they are compared with, since what a shared disk gives
-    /// changes by half within minutes. All are held against the bare path, if there is one for them.
-    async fn variants_of(
-        &mut self,
-        of: Shape,
-        shapes: &[Shape],
-        mut bare: Option<BarePath>,
-        show: &mut impl FnMut(Figure) -> Result<()>,
-    ) -> Result<()> {
-        let mut turns = Vec::new();
-        let mut bare_mb_per_second = Vec::new();
-        for _ in 0..self.suite.runs {
-            let other = self.run(of, Goal::Produce).await?.produced;
-            if let Some(path) = &mut bare {
-                bare_mb_per_second.push(path.run().await?);
-            }
-            let mut reports = Vec::new();
-            for &shape in shapes {
-                reports.push(self.run(shape, Goal::Produce).await?.produced);
-            }
-            turns.push((other, reports));
-        }
-        if let Some(path) = bare {
-            show(Figure::Pipeline(path.report()))?;
-        }
-        for (at, &shape) in shapes.iter().enumerate() {
-            let reports: Vec<&ProduceReport> = turns.iter().map(|(_, it)| &it[at]).collect();
-            let ratios = spread(&turns, |(other, reports)| {
-                reports[at].bytes_per_second as f64 / other.bytes_per_second.max(1) as f64
-            });
-            let by_bare = reports.iter().zip(&bare_mb_per_second);
-            let by_bare = by_bare.map(|(it, bare)| megabytes(it.bytes_per_second) / bare);
-            let by_bare = (!bare_mb_per_second.is_empty()).then(|| Spread::of(by_bare).median);
-            show(Figure::Variant {
-                shape,
-                mb_per_second: spread(&reports, |it| megabytes(it.bytes_per_second)),
-                records_per_second: spread(&reports, |it| it.records_per_second as f64),
-                cost: Cost::of(reports.iter().copied()),
-                ratio: ratios.median,
-                of,
-                of_mb_per_second: spread(&turns, |(other, _)| megabytes(other.bytes_per_second)),
-                ratio_to_pipeline: by_bare,
-            })?;
-        }
-        Ok(())
     }
 
     /// Shows what is acknowledged, beside the bare path, and what is read.

@@ -21,7 +21,7 @@ enum SuiteName {
     /// One run of each figure, one minute
     Quick,
     /// Five runs of each, and other loads: one producer, records of 100 bytes, and batches of
-    /// 64 KiB to the topic's partitions and to 1,000
+    /// 64 and 16 KiB to the topic's partitions and to 1,000
     Full,
 }
 
@@ -175,8 +175,10 @@ fn figure_text(figure: &Figure) -> String {
             of_mb_per_second,
             ratio_to_pipeline,
         } => format!(
-            "produce  {}: {} MB/s, {:.0} records/s, {ratio:.2} of {}, {} MB/s in turns with it{}; {}",
+            "produce  {}, batches of {} KiB: {} MB/s, {:.0} records/s, {ratio:.2} of {}, {} MB/s in \
+             turns with it{}; {}",
             shape_text(shape, of),
+            shape.batch_bytes >> 10,
             spread_text(mb_per_second),
             records_per_second.median,
             shape_text(of, shape),
@@ -233,8 +235,6 @@ fn shape_text(shape: &Shape, other: &Shape) -> String {
         (shape.producers != other.producers).then(|| count(shape.producers, "producer")),
         (shape.record_bytes != other.record_bytes)
             .then(|| format!("records of {} bytes", shape.record_bytes)),
-        (shape.batch_bytes != other.batch_bytes)
-            .then(|| format!("batches of {} KiB", shape.batch_bytes >> 10)),
         (shape.partitions != other.partitions).then(|| format!("{} partitions", shape.partitions)),
     ];
     let differs: Vec<String> = differs.into_iter().flatten().collect();

@@ -2,9 +2,11 @@
 //! and in which files it lies. Decides; does no I/O.
 
 pub(crate) mod cache;
+mod cut;
 pub(crate) mod epochs;
 pub(crate) mod gathered;
 pub(crate) mod marks;
+pub(crate) mod next;
 pub(crate) mod segment;
 pub(crate) mod stage;
 pub(crate) mod write;

@@ -9,7 +9,7 @@ use super::tail::Kept;
 use super::{Action, Store};
 use crate::event::Event;
 use crate::format::journal::GroupRecord;
-use crate::group::stage::Need;
+use crate::group::next::Need;
 use crate::ids::GroupId;
 use crate::journal::UnitWrite;
 use crate::prepare::NO_SPACE_RETRY;

@@ -11,6 +11,7 @@ use crate::alarm::{Alarm, Damage};
 use crate::error::ReserveError;
 use crate::event::Event;
 use crate::format::identity::FileIdentity;
+use crate::group::next::Need;
 use crate::group::segment::SegmentState;
 use crate::ids::{GroupId, Sequence};
 use crate::paths;
@@ -332,8 +333,7 @@ impl<S: Storage> Store<S> {
         }
         let state = &self.groups[&group];
         // A file that was wanted ahead of need is missed by nobody yet.
-        let missed = !state.staged.is_empty()
-            && matches!(state.need(self.now, 1), crate::group::stage::Need::File(_));
+        let missed = !state.staged.is_empty() && matches!(state.need(self.now, 1), Need::File(_));
         if no_space && missed {
             self.report_no_space(group);
         }

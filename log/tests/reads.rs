@@ -391,18 +391,20 @@ fn a_large_file_is_mapped_for_its_second_reader() {
         map_sealed: true,
         ..config()
     };
-    let mut node = on_disk(1, 17 * MIB, mapped);
+    let mut node = on_disk(3, 6 * MIB, mapped);
     node.now += GroupConfig::default().segment_age;
     node.append_sized(GROUP, 1, 100);
     node.settle();
     seal_all(&mut node);
     node.now += Duration::from_secs(10);
     node.settle();
-    let mut is_mapped = || {
-        check_body(&node.read(GROUP, 1, 1).unwrap()[0]);
+    let mut is_mapped = |index| {
+        check_body(&node.read(GROUP, index, 1).unwrap()[0]);
         node.store.counters().mapped_bytes > 0
     };
-    assert_eq!([is_mapped(), is_mapped()], [false, true]);
+    // The first one asks again for what its answer had no room for.
+    assert_eq!([1, 2, 2, 3].map(&mut is_mapped), [false; 4]);
+    assert!(is_mapped(1));
 }
 
 /// Two reads in turn behind a write that has taken long: the first is done, the second waits.

@@ -257,12 +257,14 @@ fn a_large_file_that_was_mapped_is_not_used_again() {
         format(&disk);
         let (mut node, _) = open_with(MemoryStorage::new(&disk), config).unwrap();
         node.create(GROUP);
-        node.append_sized(GROUP, 1, 17 << 20);
-        node.settle();
+        for _ in 0..2 {
+            node.append_sized(GROUP, 1, 9 << 20);
+            node.settle();
+        }
         node.now += GroupConfig::default().segment_age;
         fill(&mut node, GROUP, 1);
-        for _ in 0..2 {
-            node.read(GROUP, 1, 1).unwrap();
+        for index in [1, 2, 1] {
+            node.read(GROUP, index, 1).unwrap();
         }
         node.store.drop_group(GROUP).unwrap();
         node.idle();

@@ -59,8 +59,8 @@ pub(crate) struct Segment {
     pub(crate) may_be_lent: bool,
     /// When it was last read, as the store counts reads.
     pub(crate) last_read: u64,
-    /// Behind the furthest frame that a reader was given in this life.
-    pub(crate) read_end: u64,
+    /// Where the furthest read of entries has begun in this life.
+    pub(crate) furthest_read: u64,
     /// The entry that the newest snapshot in its footer includes.
     pub(crate) snapshot_at: Option<LogIndex>,
     /// Whether its owner was told that it is closed.

@@ -208,7 +208,7 @@ fn take_file(group: &mut Group, file: &FileImage, first: LogIndex, last: LogInde
         mapped: Vec::new(),
         may_be_lent: false,
         last_read: 0,
-        read_end: 0,
+        furthest_read: 0,
         snapshot_at: file.snapshot().map(|snapshot| snapshot.at),
         announced: false,
         sums: None,

@@ -246,6 +246,9 @@ impl<S: Storage> Store<S> {
         segment.last_read = clock;
         let mapped =
             map_sealed && segment.state == SegmentState::Sealed && !job.passes_through(segment);
+        if matches!(job.goal, Goal::Entries { .. }) {
+            segment.furthest_read = segment.furthest_read.max(job.position);
+        }
         let (mapping, file) = (segment.mapping.clone(), segment.file);
         // Whoever seals it later writes by the same id.
         let write = !segment.protected;
@@ -381,9 +384,6 @@ impl<S: Storage> Store<S> {
         let bad_at = walk.bad_at.unwrap_or(position);
         match parsed {
             Walked::Entries(entries) => {
-                if let Some(segment) = self.segment_of_job(job) {
-                    segment.read_end = segment.read_end.max(position);
-                }
                 self.count_read(job, &entries);
                 Parsed::Done(Ok(Found::Entries(entries)))
             }
@@ -601,10 +601,12 @@ fn first_len(segment: &Segment, position: u64, from: LogIndex, max_bytes: usize)
 impl ReadJob {
     /// Whether it is the first to come this far in a large file. What was written directly is not in the
     /// page cache, and to bring it there takes twice the processor time of a direct read, or more. That is
-    /// left to whoever shows that it is wanted again.
+    /// left to whoever shows that it is wanted again, by beginning further back: the first one repeats its
+    /// last read whenever an answer had no room for that.
     fn passes_through(&self, segment: &Segment) -> bool {
+        let is_repeated = self.position == segment.furthest_read && segment.mapping.is_none();
         segment.written_end >= LARGE_FILE_BYTES
-            && self.position + u64_of(self.len) > segment.read_end
+            && (self.position > segment.furthest_read || is_repeated)
     }
 
     fn opens_for_writing(&self) -> bool {

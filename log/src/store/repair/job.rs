@@ -258,7 +258,7 @@ impl RepairJob {
             mapped: Vec::new(),
             may_be_lent: false,
             last_read: 0,
-            read_end: 0,
+            furthest_read: 0,
             snapshot_at: None,
             announced: false,
             sums: None,

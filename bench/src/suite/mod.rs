@@ -416,6 +416,18 @@ impl Measured<'_> {
         })
     }
 
+    /// Leaves the disk alone for as long as a run takes. One that is shared may take some 15 GB at full speed and
+    /// then a third of that: whoever came right after the other would pay for both.
+    async fn rest(&self) {
+        tokio::time::sleep(self.suite.warm_up + self.suite.duration).await;
+    }
+
+    /// What the bare path acknowledges, in 10^6 bytes a second.
+    async fn bare_turn(&self, path: &mut BarePath) -> Result<f64> {
+        self.rest().await;
+        path.run().await
+    }
+
     /// Shows what is acknowledged, beside the bare path, and what is read.
     /// They take turns, since what a shared disk gives changes by half within minutes.
     async fn throughput(
@@ -434,9 +446,10 @@ impl Measured<'_> {
         let (mut produced, mut consumed, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..self.suite.runs {
             let bare = match &mut path {
-                Some(path) => Some(path.run().await?),
+                Some(path) => Some(self.bare_turn(path).await?),
                 None => None,
             };
+            self.rest().await;
             let run = self.run(shape, Goal::ProduceAndConsume).await?;
             ratios.extend(bare.map(|bare| megabytes(run.produced.bytes_per_second) / bare));
             produced.push(run.produced);

@@ -115,7 +115,7 @@ impl Measured<'_> {
                 let of = self.fill(&few_topic, few).await?;
                 let variant = self.fill(&many_topic, many).await?;
                 let bare = match &mut path {
-                    Some(path) => Some(path.run().await?),
+                    Some(path) => Some(self.bare_turn(path).await?),
                     None => None,
                 };
                 turns.push(Turn { of, variant, bare });
@@ -129,6 +129,7 @@ impl Measured<'_> {
     }
 
     async fn fill(&self, topic: &TopicName, shape: Shape) -> Result<ProduceReport> {
+        self.rest().await;
         produce(&self.client, &self.load(topic.clone(), shape, None)).await
     }
 }

@@ -162,6 +162,21 @@ pub(super) fn read(
     }
 }
 
+/// Refuses a length that is not aligned, or adds nothing.
+pub(super) fn grow(
+    path: &str,
+    len: u64,
+    file_len: u64,
+    alignment: usize,
+) -> Result<(), StorageError> {
+    if len > file_len && is_aligned(len, alignment) {
+        Ok(())
+    } else {
+        let reason = format!("growth to {len} bytes, file of {file_len}, alignment {alignment}");
+        Err(invalid(path, reason))
+    }
+}
+
 /// Refuses a length that is not aligned.
 pub(super) fn truncate(path: &str, len: u64, alignment: usize) -> Result<(), StorageError> {
     if is_aligned(len, alignment) {

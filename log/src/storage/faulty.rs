@@ -152,7 +152,10 @@ impl FaultyStorage {
             Op::Truncate { .. } if self.hit(faults.write_error, &mut counts.write_errors) => {
                 self.begin_to_fail(op, "ftruncate")
             }
-            Op::Zero { .. } | Op::Truncate { .. }
+            Op::Grow { .. } if self.hit(faults.write_error, &mut counts.write_errors) => {
+                self.begin_to_fail(op, "fallocate")
+            }
+            Op::Zero { .. } | Op::Grow { .. } | Op::Truncate { .. }
                 if self.hit(faults.write_no_space, &mut counts.write_no_space) =>
             {
                 let path = self.session.path_of(&op);

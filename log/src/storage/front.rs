@@ -185,6 +185,11 @@ impl Front {
                 check::zero(&file.path, offset, len, file.len(), alignment)?;
                 Call::Zero { file, offset, len }
             }
+            Op::Grow { file, len } => {
+                let file = self.writable(file)?;
+                check::grow(&file.path, len, file.len(), alignment)?;
+                Call::Grow { file, len }
+            }
             Op::Read { file, offset, len } => {
                 let file = self.file(file)?;
                 check::read(&file.path, offset, len, alignment)?;

@@ -46,7 +46,7 @@ pub enum Op {
         first: Buffer,
     },
     /// Opens an existing file for [`Op::Read`] and, if `write`, for [`Op::Write`],
-    /// [`Op::Zero`], [`Op::Sync`] and [`Op::Truncate`]. A file that is [protected](Op::Protect) is
+    /// [`Op::Zero`], [`Op::Grow`], [`Op::Sync`] and [`Op::Truncate`]. A file that is [protected](Op::Protect) is
     /// not opened for writing. Answers [`Output::Opened`].
     Open {
         /// Which file.
@@ -62,7 +62,7 @@ pub enum Op {
     },
     /// Writes `data` at `offset`; offset, length and memory are aligned to
     /// [`Storage::alignment`](super::Storage::alignment). Stays within the file: a size is
-    /// given at [`Op::Create`], and a write never changes it. **Durable when completed**,
+    /// given at [`Op::Create`] or [`Op::Grow`], and a write never changes it. **Durable when completed**,
     /// whole: short writes are continued by the backend. When it fails, any part of it may
     /// have reached the disk, in any order. Answers [`Output::Done`].
     Write {
@@ -95,6 +95,17 @@ pub enum Op {
         /// Where in it, aligned.
         offset: u64,
         /// How much, aligned, not 0, within the file.
+        len: u64,
+    },
+    /// Makes the file `len` bytes long, by zeros whose blocks are reserved, also while a write to it is
+    /// in flight. **Not durable by itself**: the first write behind the old end makes it so, or an
+    /// [`Op::Sync`]. A sync of its own could be told of an error in the place of that write's. When it
+    /// fails the file has its old length, as far as the backend can help it. One at a time for a file,
+    /// and not for one that is mapped. Answers [`Output::Done`].
+    Grow {
+        /// Which file.
+        file: FileId,
+        /// The new length: aligned, and more than the present one.
         len: u64,
     },
     /// Reads at most `len` bytes at `offset`, bypassing the page cache where the backend can.

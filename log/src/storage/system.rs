@@ -102,6 +102,10 @@ pub(super) enum Call {
         offset: u64,
         len: u64,
     },
+    Grow {
+        file: Arc<OpenFile>,
+        len: u64,
+    },
     Read {
         file: Arc<OpenFile>,
         offset: u64,
@@ -240,6 +244,7 @@ impl System {
                 sync_data(&file).map(done)
             }
             Call::Zero { file, offset, len } => self.zero_file(&file, offset, len).map(done),
+            Call::Grow { file, len } => self.grow(&file, len).map(done),
             Call::Read { file, offset, len } => self.read(&file, offset, len),
             Call::Sync { file } => sync_data(&file).map(done),
             Call::Truncate { file, len } => truncate(&file, len).map(done),
@@ -288,19 +293,38 @@ impl System {
         preparation: Preparation,
         first: &Buffer,
     ) -> Result<(), StorageError> {
-        let reserved = match fs::fallocate(fd, FallocateFlags::empty(), 0, len) {
-            Ok(()) => true,
-            Err(Errno::OPNOTSUPP) => false,
-            Err(error) => return Err(failed(path, "fallocate", error)),
-        };
-        if !reserved {
-            self.cannot_reserve.store(true, Ordering::Relaxed);
-        }
+        let reserved = self.reserve(fd, path, 0, len)?;
         if preparation == Preparation::Zero || !reserved {
             self.zero(fd, path, first.len() as u64, len)?;
         }
         write_all(fd, path, 0, first)?;
         retry_on_intr(|| fs::fsync(fd)).map_err(|error| failed(path, "fsync", error))
+    }
+
+    /// Reserves blocks, and makes the file as long. Whether the file system can.
+    fn reserve(&self, fd: &OwnedFd, path: &str, from: u64, to: u64) -> Result<bool, StorageError> {
+        match retry_on_intr(|| fs::fallocate(fd, FallocateFlags::empty(), from, to - from)) {
+            Ok(()) => Ok(true),
+            Err(Errno::OPNOTSUPP) => {
+                self.cannot_reserve.store(true, Ordering::Relaxed);
+                Ok(false)
+            }
+            Err(error) => Err(failed(path, "fallocate", error)),
+        }
+    }
+
+    fn grow(&self, file: &OpenFile, len: u64) -> Result<(), StorageError> {
+        let (fd, path, before) = (&file.fd, &file.path, file.len());
+        let grown = match self.reserve(fd, path, before, len) {
+            Ok(false) => self.zero(fd, path, before, len),
+            reserved => reserved.map(drop),
+        };
+        match grown {
+            Ok(()) => file.len.store(len, Ordering::Relaxed),
+            // A file system that runs out of room keeps what it has found by then, all that there was.
+            Err(_) => drop(fs::ftruncate(fd, before)),
+        }
+        grown
     }
 
     fn zero_file(&self, file: &OpenFile, offset: u64, len: u64) -> Result<(), StorageError> {

@@ -48,6 +48,10 @@ enum Step {
     Sync {
         file: usize,
     },
+    Grow {
+        file: usize,
+        blocks: u64,
+    },
     Truncate {
         file: usize,
         blocks: u64,
@@ -110,6 +114,10 @@ impl Step {
             },
             11 => Self::Sync {
                 file: rng.usize(..8),
+            },
+            12 if rng.bool() => Self::Grow {
+                file: rng.usize(..8),
+                blocks: rng.u64(..7),
             },
             12 => Self::Truncate {
                 file: rng.usize(..8),
@@ -212,6 +220,10 @@ impl Side {
             }
             Step::Sync { file } => Op::Sync {
                 file: self.file(file),
+            },
+            Step::Grow { file, blocks } => Op::Grow {
+                file: self.file(file),
+                len: blocks * BLOCK,
             },
             Step::Truncate { file, blocks } => Op::Truncate {
                 file: self.file(file),

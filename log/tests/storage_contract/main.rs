@@ -48,6 +48,7 @@ contract! {
     misaligned_is_refused,
     pieces_are_written_one_behind_the_other,
     a_write_stays_within_the_file,
+    a_file_grows_while_it_is_written,
     what_is_not_there_is_not_found,
     paths_do_not_leave_the_directory,
     an_id_ends_with_its_file,

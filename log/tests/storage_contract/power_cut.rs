@@ -57,6 +57,28 @@ fn what_completed_survives() {
 }
 
 #[test]
+fn growth_is_durable_with_the_first_write_that_needs_it() {
+    let disk = MemoryDisk::new();
+    let mut life = open(&disk);
+    let file = durable_file(&mut life, "a", 2);
+    let lengths = || -> BTreeSet<usize> {
+        let len = |image: &MemoryDisk| image.contents("a").expect("it is there").len();
+        images(&disk, Granularity::Whole).iter().map(len).collect()
+    };
+    life.done(Op::Grow { file, len: 16_384 });
+    life.write(file, 1, &life.blocks(1, 1));
+    assert_eq!(lengths(), [8192, 16_384].into());
+    let data = life.blocks(2, 2);
+    life.write(file, 1, &data);
+    assert_eq!(lengths(), [16_384].into());
+    cut(&disk);
+    assert_eq!(
+        disk.contents("a").expect("it is there")[4096..12_288],
+        *data
+    );
+}
+
+#[test]
 fn a_write_in_flight_leaves_any_subset_of_its_sectors() {
     let disk = MemoryDisk::new();
     let mut life = open(&disk);

@@ -41,6 +41,8 @@ pub(in crate::storage) enum Effect {
         node: NodeId,
         changes: Vec<ChangeId>,
     },
+    /// A file is longer, which is as durable as what a sync has not met yet.
+    Grown { node: NodeId, change: ChangeId },
     /// What is zero there has to be zero still.
     Zeros {
         node: NodeId,
@@ -196,6 +198,20 @@ impl Image {
         }
     }
 
+    pub(in crate::storage) fn grow(
+        &mut self,
+        node: NodeId,
+        len: u64,
+    ) -> Result<Effect, StorageError> {
+        let more = len - self.node(node).live.len();
+        if self.used().saturating_add(more) > self.capacity {
+            let path = self.path_of(node);
+            return Err(StorageError::NoSpace { path });
+        }
+        let change = self.change(node, Data::Resize { len });
+        Ok(Effect::Grown { node, change })
+    }
+
     pub(in crate::storage) fn truncate(&mut self, node: NodeId, len: u64) -> Effect {
         Effect::Data {
             node,
@@ -290,6 +306,7 @@ impl Image {
     pub(in crate::storage) fn finish(&mut self, effect: &Effect) {
         match effect {
             Effect::None | Effect::Zeros { .. } => {}
+            Effect::Grown { .. } => self.abandon(effect, Left::Unsynced),
             Effect::Data { node, changes } => self.with_node(*node, |file| file.settle(changes)),
             Effect::Create {
                 node,
@@ -316,6 +333,9 @@ impl Image {
         match effect {
             Effect::Data { node, changes } => {
                 self.with_node(*node, |file| file.abandon(changes, left));
+            }
+            Effect::Grown { node, change } => {
+                self.with_node(*node, |file| file.abandon(&[*change], left));
             }
             Effect::Create {
                 node,

@@ -61,11 +61,16 @@ impl FileNode {
         });
     }
 
-    /// Makes these changes durable, in the order they were begun in.
+    /// Makes these changes durable, in the order they were begun in. What is written behind the durable
+    /// end takes the length with it, as fdatasync(2) does.
     pub(super) fn settle(&mut self, ids: &[ChangeId]) {
+        let is_named = |change: &DataChange| ids.contains(&change.id);
+        let mut named = self.changes.iter().filter(|change| is_named(change));
+        let needs_length = named.any(|change| change.data.ends_behind(self.durable.len()));
+        let is_length = |it: &DataChange| matches!(it.data, Data::Resize { .. }) && !it.in_flight;
         let (settled, pending) = std::mem::take(&mut self.changes)
             .into_iter()
-            .partition::<Vec<_>, _>(|change| ids.contains(&change.id));
+            .partition::<Vec<_>, _>(|it| is_named(it) || (needs_length && is_length(it)));
         self.changes = pending;
         for change in settled {
             change.data.apply(&mut self.durable);
@@ -146,6 +151,11 @@ impl Data {
             Self::Write { offset, bytes } => content.write(*offset, bytes),
             Self::Resize { len } => content.resize(*len),
         }
+    }
+
+    /// Whether it writes anything behind the end of a file of this length.
+    fn ends_behind(&self, len: u64) -> bool {
+        matches!(self, Self::Write { offset, bytes } if offset + bytes.len() as u64 > len)
     }
 
     /// What is left of this change where a later one lies over it.

@@ -75,6 +75,7 @@ impl Session {
             Op::Write { file, .. }
             | Op::Gather { file, .. }
             | Op::Zero { file, .. }
+            | Op::Grow { file, .. }
             | Op::Read { file, .. }
             | Op::Sync { file }
             | Op::Truncate { file, .. }
@@ -225,6 +226,13 @@ impl Session {
                 let node = image.node(open.node);
                 check::zero(&open.path, offset, len, node.live.len(), image.alignment)?;
                 image.zero(open.node, offset, len)?
+            }
+            Op::Grow { file, len } => {
+                let open = self.writable(file)?;
+                let node = image.node(open.node);
+                check::grow(&open.path, len, node.live.len(), image.alignment)?;
+                check::unmapped(&open.path, node.is_mapped())?;
+                image.grow(open.node, len)?
             }
             Op::Read { file, offset, len } => {
                 let open = self.open_file(file)?;

@@ -280,6 +280,32 @@ pub(crate) fn what_was_not_written_can_be_zeroed(subject: &Subject) {
     assert_eq!(read[..], expected);
 }
 
+pub(crate) fn a_file_grows_while_it_is_written(subject: &Subject) {
+    let mut disk = subject.open();
+    let file = disk.create_and_open("a", 2);
+    let (block, data) = (disk.block(), disk.blocks(2, 7));
+    let grow = |len| Op::Grow { file, len };
+    for len in [0, block, 2 * block, 3 * block + 1] {
+        refused!(disk, grow(len), Invalid);
+    }
+    disk.submit(Op::Write {
+        file,
+        offset: 0,
+        data: data.clone(),
+    });
+    disk.submit(grow(5 * block));
+    for answer in disk.collect().into_values() {
+        assert!(answer.is_ok(), "{answer:?}");
+    }
+    disk.write(file, 3, &data);
+    disk.done(Op::Close { file });
+    let (file, len) = disk.open("a");
+    assert_eq!(len, 5 * block);
+    let zeros = vec![0; disk.alignment()];
+    let expected = [&data[..], &zeros, &data[..]].concat();
+    assert_eq!(disk.read(file, 0, 5)[..], expected);
+}
+
 pub(crate) fn a_file_can_be_made_longer(subject: &Subject) {
     let mut disk = subject.open();
     let file = disk.create_and_open("a", 2);

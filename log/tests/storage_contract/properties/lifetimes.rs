@@ -94,6 +94,8 @@ pub(crate) fn an_id_for_reading_changes_nothing(subject: &Subject) {
     );
     let (offset, len) = (0, disk.block());
     refused!(disk, Op::Zero { file, offset, len }, Invalid);
+    let len = 100 * disk.block();
+    refused!(disk, Op::Grow { file, len }, Invalid);
     refused!(disk, Op::Truncate { file, len: 0 }, Invalid);
     refused!(disk, Op::Sync { file }, Invalid);
     assert_eq!(disk.read(file, 0, 1).len(), disk.alignment());

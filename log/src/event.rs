@@ -155,6 +155,8 @@ pub struct Counters {
     pub spaced_reads: u64,
     /// Files begun.
     pub files_begun: u64,
+    /// How often a file was made longer, instead of being left for the next.
+    pub files_grown: u64,
     /// How often a group had something to write and no file to write it to yet.
     pub file_waits: u64,
     /// For how long, all groups together.

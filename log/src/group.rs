@@ -89,7 +89,7 @@ pub(crate) struct Group {
     pub(crate) suspects: BTreeSet<Sequence>,
     /// The file whose repair was given up last: others have their turn first.
     pub(crate) repair_passed: Option<Sequence>,
-    /// How long a file must be that is made anew, as far as attempts have shown.
+    /// How long a file must be that is made anew or was cut short, as far as attempts have shown.
     pub(crate) made_bytes: u64,
     /// Counts cuts and bases, so that reads that were under way notice.
     pub(crate) cuts: u64,
@@ -120,8 +120,6 @@ pub(crate) struct Group {
     pub(crate) forgotten: bool,
     /// Whether its directory is there, durably.
     pub(crate) has_directory: bool,
-    /// The mean size of the writes into the last file that it has left, in bytes.
-    pub(crate) write_bytes: Option<u64>,
     /// When entries were read last.
     pub(crate) read_at: Option<Duration>,
 }
@@ -136,6 +134,8 @@ pub(crate) struct Active {
     pub(crate) len: u64,
     /// Where the next frame goes.
     pub(crate) position: u64,
+    /// Whether it is longer than it was made.
+    pub(crate) has_grown: bool,
     /// What was written of the block that the next frame begins in.
     pub(crate) tail: Vec<u8>,
     /// What its footer will say of what was written so far.
@@ -203,7 +203,6 @@ impl Group {
             dropping: false,
             forgotten: false,
             has_directory: false,
-            write_bytes: None,
             read_at: None,
         }
     }
@@ -302,8 +301,12 @@ impl Group {
     pub(crate) fn is_being_cut(&self) -> bool {
         let begin = self.in_flight.as_ref().and_then(|it| it.begin.as_ref());
         let cuts = begin.is_some_and(|plan| plan.begin.reason != Reason::Roll);
+        cuts || self.has_staged_begin()
+    }
+
+    fn has_staged_begin(&self) -> bool {
         let is_begin = |staged: &Staged| matches!(staged, Staged::Begin(_));
-        cuts || self.staged.iter().any(is_begin)
+        self.staged.iter().any(is_begin)
     }
 
     /// Whether the log's end is quarantined.

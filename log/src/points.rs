@@ -11,7 +11,7 @@ use crate::format::frame::FrameHeader;
 use crate::ids::LogIndex;
 
 /// The closest that two points lie, in bytes.
-const INTERVAL_MIN: u64 = 4 << 10;
+pub(crate) const INTERVAL_MIN: u64 = 4 << 10;
 
 /// Points of a file, ascending, and its largest timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]

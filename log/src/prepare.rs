@@ -10,9 +10,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::config::{SEGMENT_BYTES_MIN, SEGMENT_GROWTH};
+use crate::format::footer::SPARSE_POINTS_MAX;
 use crate::format::identity::FileIdentity;
 use crate::ids::{GroupId, Sequence};
 use crate::paths;
+use crate::points::INTERVAL_MIN;
 use crate::storage::{FileId, Preparation};
 
 /// From which size of its writes on a group's files are not zeroed, in bytes. Blocks that were never
@@ -45,10 +47,10 @@ pub struct Want {
     pub least: u64,
     /// How large it may be at most, in bytes.
     pub most: u64,
-    /// The mean size of the group's writes into its last file, in bytes; nothing if it has left
-    /// none in this life.
+    /// How large the group's writes are, in bytes: their mean in the file that it writes, or what waits
+    /// for room if that is more. Nothing before its first write in this life.
     pub write_bytes: Option<u64>,
-    /// How many other files of the store are being made, or wait to be zeroed.
+    /// How many other files of the store are being made, are growing, or wait to be zeroed.
     pub making: usize,
 }
 
@@ -56,7 +58,8 @@ pub struct Want {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Source {
-    /// It is made, with its blocks readied this way.
+    /// It is made, with its blocks readied this way. Where they would only be reserved, the group's
+    /// present file grows instead, as long as it is small.
     Fresh(Preparation),
     /// It was another file before.
     Recycled(Spare),
@@ -279,7 +282,8 @@ const ZEROED_AT_ONCE: u64 = 128 << 10;
 /// The largest file that is zeroed as it is made, while somebody waits for it, in bytes.
 const ZEROED_WHEN_MADE_MAX: u64 = 1 << 20;
 
-/// The next file is asked for when this part of the one before it is written.
+/// More room is asked for when this part of a file is written; if it has grown, and so has no successor
+/// that takes time to be zeroed, when this part is left.
 pub(crate) const ASKED_AHEAD: u64 = 4;
 
 /// The next file is to be zeroed when this part of the one before it is left.
@@ -399,6 +403,8 @@ pub(crate) enum Preparing {
     Idle,
     /// It is being made.
     Making(Box<Making>),
+    /// The file that is being written is made longer instead, by so many bytes.
+    Growing { by: u64 },
     /// There was no room; to be tried again.
     NoSpace(Duration),
     /// It waits to be begun.
@@ -411,14 +417,15 @@ impl Preparing {
         match self {
             Preparing::Idle => true,
             Preparing::NoSpace(retry_at) => now >= *retry_at,
-            Preparing::Making(_) | Preparing::Ready(_) => false,
+            Preparing::Making(_) | Preparing::Growing { .. } | Preparing::Ready(_) => false,
         }
     }
 
-    /// How long the file is, in bytes, if there is one.
+    /// How much room it takes, in bytes.
     pub(crate) const fn bytes(&self) -> u64 {
         match self {
             Preparing::Making(making) => making.identity.size,
+            Preparing::Growing { by } => *by,
             Preparing::Ready(prepared) => prepared.identity.size,
             Preparing::Idle | Preparing::NoSpace(_) => 0,
         }
@@ -427,14 +434,14 @@ impl Preparing {
     pub(crate) const fn ready(&self) -> Option<&Prepared> {
         match self {
             Preparing::Ready(prepared) => Some(prepared),
-            Preparing::Idle | Preparing::Making(_) | Preparing::NoSpace(_) => None,
+            _ => None,
         }
     }
 
     pub(crate) const fn ready_mut(&mut self) -> Option<&mut Prepared> {
         match self {
             Preparing::Ready(prepared) => Some(prepared),
-            Preparing::Idle | Preparing::Making(_) | Preparing::NoSpace(_) => None,
+            _ => None,
         }
     }
 
@@ -477,13 +484,17 @@ impl Before {
     /// large, or up to eight times if so much is written in [`FILLED_IN`]. A life begins with small
     /// files, since all groups begin one at once.
     fn next(&self) -> u64 {
+        self.times_at_most(SEGMENT_GROWTH)
+    }
+
+    fn times_at_most(&self, times: u64) -> u64 {
         let Some(age) = self.age else {
             return self.len.min(FIRST_OF_LIFE_BYTES);
         };
         if self.written < self.len / ASKED_AHEAD / 2 {
             return self.len;
         }
-        let grown = self.len.saturating_mul(SEGMENT_GROWTH);
+        let grown = self.len.saturating_mul(times);
         let millis = age.as_millis().max(1);
         let needed = u128::from(self.written) * FILLED_IN.as_millis() / millis;
         let needed = u64::try_from(needed).unwrap_or(u64::MAX);
@@ -495,6 +506,13 @@ impl Before {
 /// them, and is half full then: if it were smaller, whoever sent that would wait for two files.
 const FIRST_FILE_BYTES: u64 = 2 * SEGMENT_BYTES_MIN;
 
+/// How long a file grows at most, in bytes. From there on it costs less than a twentieth to leave it, and
+/// what is not sealed is read whole at a start.
+pub(crate) const GROWN_BYTES_MAX: u64 = 16 << 20;
+
+// A file's index has its spacing from the length that the file is begun with.
+const _: () = assert!(GROWN_BYTES_MAX <= INTERVAL_MIN * SPARSE_POINTS_MAX as u64);
+
 /// How large the next file is to be, up to `segment_bytes`: large enough for what must go into it,
 /// in any case, and for some more of that kind.
 pub(crate) fn next_size(
@@ -504,9 +522,26 @@ pub(crate) fn next_size(
     must_hold: u64,
     align: u64,
 ) -> u64 {
-    let grown = before.map_or(FIRST_FILE_BYTES, |before| before.next());
-    let grown = grown.max(first_frame + must_hold.saturating_mul(HOLDS_AT_LEAST));
-    let wanted = grown.clamp(SEGMENT_BYTES_MIN, segment_bytes.max(SEGMENT_BYTES_MIN));
+    let wanted = before.map_or(FIRST_FILE_BYTES, |before| before.next());
+    bounded(wanted, segment_bytes, first_frame, must_hold, align)
+}
+
+/// How many times as long a file may become by growing, if so much is written in [`FILLED_IN`]. It grows
+/// only once, and a first file is small.
+const GROWN_TIMES_MAX: u64 = 32;
+
+/// By how many bytes a file grows, up to `most`: to the size that the next one would have, and by what
+/// must go into it in any case. Further within `of_each`, which all groups can have at once: a few writes
+/// say little of a rate.
+pub(crate) fn growth(file: Before, most: u64, of_each: u64, must_hold: u64, align: u64) -> u64 {
+    let by = |len: u64| len.saturating_sub(file.len);
+    let further = by(file.times_at_most(GROWN_TIMES_MAX)).min(of_each);
+    bounded(by(file.next()).max(further), most, 0, must_hold, align)
+}
+
+fn bounded(wanted: u64, most: u64, first_frame: u64, must_hold: u64, align: u64) -> u64 {
+    let wanted = wanted.max(first_frame + must_hold.saturating_mul(HOLDS_AT_LEAST));
+    let wanted = wanted.clamp(SEGMENT_BYTES_MIN, most.max(SEGMENT_BYTES_MIN));
     wanted.max(first_frame + must_hold).next_multiple_of(align)
 }
 

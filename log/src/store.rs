@@ -3,6 +3,7 @@
 mod again;
 mod append;
 mod files;
+mod growth;
 mod lookup;
 mod open;
 mod pace;
@@ -107,7 +108,7 @@ pub struct Store<S> {
     write_times: WriteTimes,
     /// When a write of a group was last begun.
     wrote_at: Option<Duration>,
-    /// Groups whose next file is being made.
+    /// Groups whose next file is being made, or whose file is growing.
     making: usize,
     /// Groups whose next file is to be zeroed further, in turn.
     to_zero: VecDeque<GroupId>,
@@ -194,6 +195,8 @@ enum Action {
     Journal(usize),
     /// A step in the making of a group's next file.
     Prepare(GroupId, files::PrepareStep),
+    /// The file that a group writes is made longer.
+    Grow(GroupId),
     /// A piece of a group's next file is zeroed.
     Zero(GroupId),
     /// The sync of a directory, for [all that waited for it](SharedSync).
@@ -571,6 +574,7 @@ impl<S: Storage> Store<S> {
             Action::Write(group, begun) => self.write_completed(group, begun, result),
             Action::Journal(copy) => self.journal_completed(copy, result),
             Action::Prepare(group, step) => self.prepare_completed(group, step, result),
+            Action::Grow(group) => self.growth_completed(group, result),
             Action::Zero(group) => self.zero_completed(group, result),
             Action::SharedSync(path) => self.shared_sync_completed(path, result),
             Action::Unlink(group, step) => self.unlink_completed(group, step, result),

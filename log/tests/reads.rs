@@ -351,7 +351,11 @@ fn on_disk(count: usize, size: usize, config: StoreConfig) -> Node<Slow> {
         ..config
     };
     let mut node = open(&disk, config);
-    node.create(GROUP);
+    let files = GroupConfig {
+        segment_bytes: 20 << 20,
+        ..GroupConfig::default()
+    };
+    node.create_with(GROUP, files);
     node.create(OTHER);
     for _ in 0..count {
         node.append_sized(GROUP, 1, size);

@@ -197,7 +197,11 @@ fn a_file_that_was_filled_is_taken_before_those_that_were_only_reserved() {
     };
     let mut node = node_on(&disk, keeps_all);
     node.append(GROUP, 1, 1);
-    node.create(OTHER);
+    let longer_files = GroupConfig {
+        segment_bytes: 128 << 10,
+        ..GroupConfig::default()
+    };
+    node.create_with(OTHER, longer_files);
     fill(&mut node, OTHER, 10);
     for dropped in [GROUP, OTHER] {
         node.store.drop_group(dropped).unwrap();

@@ -7,16 +7,21 @@ use crate::common::{
 };
 use highwater_log::storage::{MemoryDisk, MemoryStorage, Op, Storage, Token};
 use highwater_log::{
-    Directory, EntryId, Event, Expected, GroupId, LogIndex, ReadError, StoreConfig, Term, Ticket,
+    Directory, EntryId, Event, Expected, GroupConfig, GroupId, LogIndex, ReadError, StoreConfig,
+    Term, Ticket,
 };
 use highwater_record::{Budget, BufferMut, BufferPool, Offset};
 
 fn new_node() -> (MemoryDisk, Node) {
+    new_node_with(GroupConfig::default())
+}
+
+fn new_node_with(config: GroupConfig) -> (MemoryDisk, Node) {
     let disk = MemoryDisk::new();
     format(&disk);
     let (mut node, recovered) = open_disk(&disk);
     assert!(recovered.groups.is_empty());
-    node.create(GROUP);
+    node.create_with(GROUP, config);
     (disk, node)
 }
 
@@ -222,8 +227,8 @@ fn a_restart_finds_everything() {
 }
 
 #[test]
-fn files_roll_when_they_are_full_and_grow() {
-    let (disk, mut node) = new_node();
+fn files_roll_when_they_are_full() {
+    let (disk, mut node) = new_node_with(small_files());
     for _ in 0..40 {
         node.append_sized(GROUP, 1, 10_000);
         node.settle();
@@ -255,7 +260,7 @@ fn longest_file(capacity: u64) -> usize {
 
 #[test]
 fn files_take_no_more_than_their_share_of_the_room() {
-    assert!(longest_file(u64::MAX) > 4 << 20);
+    assert!(longest_file(u64::MAX) >= 4 << 20);
     assert!(longest_file(8 << 20) <= 2 << 20);
 }
 
@@ -351,7 +356,7 @@ fn a_cut_of_what_was_never_written_needs_no_file() {
 
 #[test]
 fn sealed_files_are_read_and_survive_a_restart() {
-    let (disk, mut node) = new_node();
+    let (disk, mut node) = new_node_with(small_files());
     for _ in 0..60 {
         node.append_sized(GROUP, 1, 10_000);
         node.settle();
@@ -374,7 +379,7 @@ fn sealed_files_are_read_and_survive_a_restart() {
 
 #[test]
 fn sealed_files_are_read_from_mappings_if_asked_for() {
-    let (disk, mut node) = new_node();
+    let (disk, mut node) = new_node_with(small_files());
     for _ in 0..60 {
         node.append_sized(GROUP, 1, 10_000);
         node.settle();
@@ -393,7 +398,7 @@ fn sealed_files_are_read_from_mappings_if_asked_for() {
 
 #[test]
 fn an_index_has_its_offset_in_memory_and_the_nearest_points_behind_it() {
-    let (disk, mut node) = new_node();
+    let (disk, mut node) = new_node_with(small_files());
     for _ in 0..60 {
         node.append_sized(GROUP, 1, 10_000);
         node.settle();

@@ -139,6 +139,8 @@ node_counters! {
     counter file_wait_micros;
     /// Bytes of log files that were zeroed ahead, while the files before them were written.
     counter zeroed_bytes;
+    /// How often a log file was made longer, instead of being left for the next.
+    counter files_grown;
     /// Log files sealed.
     counter files_sealed;
     /// Log files that were recycled: a new one was made of an old one.
@@ -339,6 +341,7 @@ impl NodeCounters {
         self.file_wait_micros += u64::try_from(log.file_wait.as_micros()).unwrap_or(u64::MAX);
         self.zeroed_bytes += log.zeroed_bytes;
         self.files_sealed += log.files_sealed;
+        self.files_grown += log.files_grown;
         self.files_recycled += log.files_recycled;
         self.files_unlinked += log.files_unlinked;
         self.repairs_begun += log.repairs_begun;

@@ -225,7 +225,11 @@ impl Plan {
             },
             value_bytes_max,
             batch_records_max,
-            segment_bytes: 64 << 10,
+            segment_bytes: match stream(seed, "files").u8(..3) {
+                // Longer than a first file, which grows where writes are large.
+                0 if value_bytes_max > 1_000 => 192 << 10,
+                _ => 64 << 10,
+            },
             peer_window_bytes: match stream(seed, "window").u8(..4) {
                 0 => count(value_bytes_max) * batch_records_max,
                 _ => 16 << 20,

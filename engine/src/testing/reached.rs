@@ -124,6 +124,7 @@ pub const REACHABLE: &[&str] = &[
     "a file is sealed",
     "a file is unlinked",
     "a file is recycled",
+    "a file grows",
     "a group waits for its next file",
     "a file is zeroed ahead",
     "a journal is written",

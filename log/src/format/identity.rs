@@ -27,7 +27,7 @@ pub struct FileIdentity {
     pub sequence: Sequence,
     /// What marks its frames.
     pub salt: u64,
-    /// The length that it was made with, in bytes.
+    /// The length that it was made with, in bytes. It may have grown since.
     pub size: u64,
     /// Whether it was another file before: behind what was written into it lie that one's bytes
     /// instead of zeros, under another salt.

@@ -15,7 +15,7 @@ use crate::group::segment::{Segment, SegmentState};
 use crate::group::written::WrittenSums;
 use crate::ids::WriteId;
 use crate::points::Points;
-use crate::prepare::{ASKED_AHEAD, IDLE_AFTER, Prepared};
+use crate::prepare::{ASKED_AHEAD, GROWN_BYTES_MAX, IDLE_AFTER, Prepared, Preparing};
 use crate::scan::{position_after, timestamp_of};
 use crate::storage::PIECES_MAX;
 use crate::store::tail::Shared;
@@ -120,20 +120,58 @@ impl Group {
             return false;
         };
         let full = active.position + u64_of(header.frame_len()) > active.len;
-        let aged = now.saturating_sub(active.begun_at) >= self.config.segment_age;
-        // Only a file that is left can be repaired.
-        let is_bad = self.has_hole_in(active.sequence);
-        full || aged || is_bad
+        full || self.must_leave(active, now)
     }
 
-    /// Whether the next file is better made now than when it is needed. Not while nothing is
+    /// Whether the file takes nothing more, whatever room it has.
+    fn must_leave(&self, active: &Active, now: Duration) -> bool {
+        let aged = now.saturating_sub(active.begun_at) >= self.config.segment_age;
+        // Only a file that is left can be repaired.
+        aged || self.has_hole_in(active.sequence)
+    }
+
+    /// The length of the file that is being written if it grows by so many bytes, or as far as it may.
+    /// Nothing if it has grown before, or what comes next would need another file all the same.
+    pub(crate) fn grown_len(&self, now: Duration, by: u64, align: u64) -> Option<u64> {
+        let active = self.active.as_ref().filter(|active| !active.has_grown)?;
+        let most = self.config.segment_bytes.min(GROWN_BYTES_MAX);
+        let len = (active.len + by).min(most.next_multiple_of(align));
+        let next = match self.staged.front() {
+            Some(Staged::Entry { header, .. }) => u64_of(header.frame_len()),
+            Some(Staged::Begin(_)) | None => 0,
+        };
+        let helps = len > active.len && len >= active.position + next;
+        (helps && !self.has_staged_begin() && !self.must_leave(active, now)).then_some(len)
+    }
+
+    /// The file that is being written has grown.
+    pub(crate) fn grew(&mut self) {
+        let by = std::mem::replace(&mut self.preparing, Preparing::Idle).bytes();
+        self.no_space = false;
+        let active = self.active.as_mut();
+        let active = active.expect("no file is left while it grows");
+        active.len += by;
+        active.has_grown = true;
+        let (sequence, len) = (active.sequence, active.len);
+        // A cut or a base may have taken it out of the log meanwhile.
+        if let Some(segment) = self.segment_mut(sequence) {
+            segment.len = len;
+        }
+    }
+
+    /// Whether more room is better made now than when it is needed. Not while nothing is
     /// written, since it may just have been given up; but who was refused for want of room is let in
     /// again when there is one.
     pub(crate) fn wants_file_ahead(&self, now: Duration) -> bool {
-        let ahead = self
-            .active
-            .as_ref()
-            .is_some_and(|active| active.position > active.len / ASKED_AHEAD);
+        let ahead = self.active.as_ref().is_some_and(|active| {
+            let part = active.len / ASKED_AHEAD;
+            active.position
+                > if active.has_grown {
+                    active.len - part
+                } else {
+                    part
+                }
+        });
         let wanted = !self.is_idle() || self.no_space;
         ahead && wanted && self.preparing.can_start(now) && !self.dropping
     }
@@ -282,7 +320,6 @@ impl Group {
         let Some(active) = self.active.take() else {
             return;
         };
-        self.write_bytes = Some(active.position / active.writes.max(1));
         match self.segment_mut(active.sequence) {
             Some(segment) => {
                 segment.state = SegmentState::Closed;
@@ -330,6 +367,7 @@ impl Group {
             salt: identity.salt,
             len: identity.size,
             position: first_frame,
+            has_grown: false,
             tail: Vec::new(),
             sums: WrittenSums::new(&identity),
             writes: 0,

@@ -29,7 +29,7 @@ pub(crate) struct Segment {
     pub(crate) salt: u64,
     /// Where its first frame starts.
     pub(crate) first_frame: u64,
-    /// Its length in bytes; of a sealed file the one that it was made with.
+    /// Its length in bytes; of a sealed file as much as it was written with, as far as that is known.
     pub(crate) len: u64,
     /// Whether it was another file before.
     pub(crate) recycled: bool,

@@ -193,7 +193,7 @@ fn take_file(group: &mut Group, file: &FileImage, first: LogIndex, last: LogInde
         sequence: file.sequence,
         salt: identity.salt,
         first_frame: u64::from(identity.first_frame),
-        len: identity.size,
+        len: identity.size.max(file.len),
         recycled: identity.recycled,
         was_written: false,
         reason: file.reason().expect("a visible file has a good begin"),

@@ -98,8 +98,8 @@ pub enum Op {
         len: u64,
     },
     /// Makes the file `len` bytes long, by zeros whose blocks are reserved, also while a write to it is
-    /// in flight. **Not durable by itself**: the first write behind the old end makes it so, or an
-    /// [`Op::Sync`]. A sync of its own could be told of an error in the place of that write's. When it
+    /// in flight. **Not durable by itself**: the first write behind the old end makes it so, an
+    /// [`Op::Sync`] or an [`Op::Protect`]. A sync of its own could be told of an error in the place of that write's. When it
     /// fails the file has its old length, as far as the backend can help it. One at a time for a file,
     /// and not for one that is mapped. Answers [`Output::Done`].
     Grow {
@@ -135,7 +135,7 @@ pub enum Op {
         len: u64,
     },
     /// Marks a file as never to be written again (mode 0400), or takes the mark away (0600).
-    /// Durable on completion. Ids that were open for writing are not affected.
+    /// Durable on completion, and so is the file's length. Ids that were open for writing are not affected.
     /// Answers [`Output::Done`].
     Protect {
         /// Which file.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_record::Buffer;
 
+use super::again::pause_after;
 use super::open::first_frame;
 use super::{Action, Store};
 use crate::alarm::{Alarm, Damage};
@@ -17,7 +18,7 @@ use crate::ids::{GroupId, Sequence};
 use crate::paths;
 use crate::prepare::{
     Before, FULL_SAID_INTERVAL, Making, NO_SPACE_RETRY, Prepared, Preparing, ROOM_MADE_INTERVAL,
-    Source, Spare, Want, Zeroing, next_size,
+    Source, Spare, Want, Zeroing, growth, next_size,
 };
 use crate::storage::{Op, Output, Preparation, Storage, StorageError};
 
@@ -27,7 +28,7 @@ pub(super) enum PrepareStep {
     MakeGroupDir,
     SyncGroups,
     Create,
-    /// A file is recycled: it may be written again.
+    /// A file is recycled: it may be written again, and what it has grown by is durable.
     Unprotect,
     OpenSpare,
     /// It gets its new identity, durably, before it gets its new name.
@@ -67,8 +68,8 @@ pub(super) enum SpareStep {
 
 /// Making.
 impl<S: Storage> Store<S> {
-    /// Has the group's next file made, with room for `room` bytes of frames at least; for none, if
-    /// nothing waits for it.
+    /// Has the group's next file made, or its present one longer, with room for `room` bytes of frames at
+    /// least; for none, if nothing waits for it.
     pub(super) fn prepare_file(&mut self, group: GroupId, room: u64) {
         let align = u64::try_from(self.align).expect("an alignment fits into 64 bits");
         let first_frame = first_frame(self.align);
@@ -78,7 +79,7 @@ impl<S: Storage> Store<S> {
             .get_mut(&group)
             .expect("the caller looked it up");
         match &state.preparing {
-            Preparing::Making(_) => return,
+            Preparing::Making(_) | Preparing::Growing { .. } => return,
             Preparing::NoSpace(at) if self.now < *at => return,
             Preparing::Ready(prepared) if !prepared.may_be_written() => return,
             Preparing::Ready(prepared) => {
@@ -112,13 +113,21 @@ impl<S: Storage> Store<S> {
         };
         let most = segment_bytes.min(share);
         let size = next_size(before, most, u64::from(first_frame), room, align);
+        let active = state.active.as_ref();
         let source = self.files.source(&Want {
             size,
             least: u64::from(first_frame) + room,
             most: segment_bytes,
-            write_bytes: state.write_bytes,
+            write_bytes: active.map(|it| room.max(it.position / it.writes.max(1))),
             making: self.making + self.to_zero.len(),
         });
+        let of_each = self.room.share(groups, 0, 0);
+        if source == Source::Fresh(Preparation::Preallocate)
+            && let Some(by) = before.map(|file| growth(file, most, of_each, room, align))
+            && let Some(len) = state.grown_len(self.now, by, align)
+        {
+            return self.grow_file(group, len);
+        }
         let identity = FileIdentity {
             first_frame,
             cluster: self.owner.cluster,
@@ -305,9 +314,7 @@ impl<S: Storage> Store<S> {
             // would look like a file that was lost.
             return self.try_later(Action::Prepare(group, step), error);
         }
-        let no_space = matches!(error, StorageError::NoSpace { .. });
-        let retriable = no_space || matches!(error, StorageError::Resources { .. });
-        if !retriable {
+        if pause_after(&error).is_none() {
             return self.fail(error);
         }
         let state = self
@@ -318,16 +325,24 @@ impl<S: Storage> Store<S> {
             // It is there, but cannot be opened now: it stays unused.
             state.unused.push(Sequence(state.next_sequence.0 - 1));
         }
-        let waits = Preparing::NoSpace(self.now + NO_SPACE_RETRY);
-        let before = std::mem::replace(&mut state.preparing, waits);
-        self.making -= 1;
-        state.no_space |= no_space;
-        if let Preparing::Making(making) = before {
+        if let Preparing::Making(making) = &state.preparing {
+            let making = **making;
             state.to_close.extend(making.spare_file);
             if step <= PrepareStep::Rename {
                 self.unlink_spare_of(&making);
             }
         }
+        self.prepare_later(group, &error);
+    }
+
+    /// Something has run short, so that a file was neither made nor made longer.
+    pub(super) fn prepare_later(&mut self, group: GroupId, error: &StorageError) {
+        let no_space = matches!(error, StorageError::NoSpace { .. });
+        let state = self.groups.get_mut(&group);
+        let state = state.expect("a group outlives its operations");
+        state.preparing = Preparing::NoSpace(self.now + NO_SPACE_RETRY);
+        state.no_space |= no_space;
+        self.making -= 1;
         if no_space {
             self.make_room();
         }
@@ -531,7 +546,7 @@ impl<S: Storage> Store<S> {
             state.unused.extend(begin.flat_map(|plan| plan.hides));
         }
         let making = match &state.preparing {
-            Preparing::Making(_) => true,
+            Preparing::Making(_) | Preparing::Growing { .. } => true,
             Preparing::Ready(next) => !next.may_be_written(),
             Preparing::Idle | Preparing::NoSpace(_) => false,
         };

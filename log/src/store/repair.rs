@@ -184,15 +184,16 @@ impl<S: Storage> Store<S> {
         let mut job = RepairJob::making(state, gone, identity, self.align);
         tracing::info!(group = group.0, path = job.path(), "a file is made anew");
         self.counters.repairs_begun += 1;
-        let step = job.begin_copy(&self.owner);
+        let step = job.begin_copy(&self.owner, size);
         self.repair = Some(job);
         self.repair_step(step);
     }
 
-    /// How long the file must be that is being made anew, if it turns out too short.
+    /// The length of the copy, if it turns out too short; the next one is longer. Only a footer says how
+    /// long a file was: one without may have grown since its identity was written.
     fn outgrown(&mut self) -> Option<u64> {
         let job = self.repair.as_ref()?;
-        let bytes = job.outgrown().filter(|_| job.is_gone)?;
+        let bytes = job.outgrown()?;
         let state = self.groups.get_mut(&job.group)?;
         state.made_bytes = bytes.max(job.len).saturating_mul(2);
         Some(job.len)
@@ -246,8 +247,7 @@ impl<S: Storage> Store<S> {
         if state.set_holes(covers, &holes) {
             self.journal.stage(group, None);
         }
-        let job = self.repair.as_mut().expect("the caller has one");
-        let step = job.begin_copy(&self.owner);
+        let step = job.begin_copy(&self.owner, state.made_bytes);
         self.repair_step(step);
     }
 
@@ -299,6 +299,7 @@ impl<S: Storage> Store<S> {
             .get_mut(&group)
             .expect("it is not unlinked meanwhile");
         state.unlinking = false;
+        state.made_bytes = 0;
         let epochs = job.epochs();
         let (end, written_end) = (job.end(), job.written_end());
         if is_gone && !state.take_made(job.made()) {

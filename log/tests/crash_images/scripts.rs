@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_log::GroupId;
+use highwater_log::{GroupConfig, GroupId};
 
 use crate::common::world::{GROUPS, World};
 
@@ -18,6 +18,8 @@ pub(super) enum Step {
     Append,
     /// So much that a file is full, and the next one is begun.
     Fill,
+    /// Files may be four times as long from now on, so that they grow.
+    Widen,
     /// The last entries, replaced by others.
     Cut,
     /// While the `begin` of the next file is on its way, entries of the file before are cut away,
@@ -45,11 +47,11 @@ pub(super) enum Step {
 
 use Step::{
     Append, Base, Crash, Cut, CutAmidRoll, CutDeep, Fill, Hold, Idle, LayOutAnd, Promise, Retain,
-    Seal, Wrap,
+    Seal, Widen, Wrap,
 };
 
 /// What a node's life consists of, and what meets in it.
-pub(super) const SCRIPTS: [&[Step]; 11] = [
+pub(super) const SCRIPTS: [&[Step]; 12] = [
     &[Promise, Append, Append, Promise, Append, Idle, Append],
     &[Promise, Fill, Append, Seal, Fill, Seal, Retain, Append],
     &[Promise, Append, Append, Cut, Append, Cut, Cut, Idle, Append],
@@ -68,6 +70,10 @@ pub(super) const SCRIPTS: [&[Step]; 11] = [
     &[
         Promise, Fill, Fill, Fill, Fill, Seal, Retain, Fill, Fill, Seal, Retain, Fill, Append, Cut,
         Append, Crash, Append,
+    ],
+    // Files grow.
+    &[
+        Promise, Append, Widen, Fill, Fill, Hold, Cut, Fill, Hold, Crash, Append, Seal,
     ],
     // What is laid out is written, though it was taken back.
     &[
@@ -89,6 +95,14 @@ impl Step {
             Step::Promise => world.promise(GROUP),
             Step::Append => world.append(GROUP),
             Step::Fill => (0..5).for_each(|_| world.append_of(GROUP, 15_000)),
+            Step::Widen => {
+                let config = GroupConfig {
+                    segment_bytes: 256 << 10,
+                    ..GroupConfig::default()
+                };
+                let configured = world.node().store.configure_group(GROUP, config);
+                configured.expect("the group is there");
+            }
             Step::Cut => world.cut(GROUP),
             Step::CutAmidRoll => cut_amid_roll(world),
             Step::LayOutAnd(step) => {

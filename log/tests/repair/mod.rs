@@ -248,6 +248,37 @@ fn holes_found_at_a_start_are_filled() {
     }
 }
 
+/// Its identity says how long it was at first, which is less than its entries need.
+#[test]
+fn a_file_that_has_grown_and_was_cut_short_is_filled_again() {
+    let healthy = MemoryDisk::new();
+    format(&healthy);
+    let (mut node, _) = open_disk(&healthy);
+    node.create(GROUP);
+    for _ in 0..40 {
+        node.append_sized(GROUP, 1, 16_000);
+        node.settle();
+    }
+    node.idle();
+    drop(node);
+    // The next life begins a file of its own.
+    let (mut node, _) = open_disk(&healthy);
+    node.append(GROUP, 1, 1);
+    node.idle();
+    drop(node);
+    for index in [3, 20] {
+        let disk = healthy.fork();
+        let (path, offset) = place_of(&disk, index);
+        disk.resize_file(&path, offset).unwrap();
+        let (mut node, recovered) = open_disk(&disk);
+        assert_eq!(holes(&recovered), [(index, 40)]);
+        assert_eq!(repair(&mut node, &healthy), []);
+        assert_eq!(node.store.quarantined(), 0, "cut at entry {index}");
+        drop(node);
+        is_whole(&disk, &healthy, "cut short");
+    }
+}
+
 #[test]
 fn holes_of_sealed_files_are_filled_and_their_footers_made_anew() {
     for what in [Rot::Header, Rot::Body] {

@@ -59,7 +59,7 @@ pub(in crate::storage) enum Effect {
     Entry(ChangeId),
     /// What a sync of this directory covers becomes durable.
     SyncDir { dir: NodeId, changes: Vec<ChangeId> },
-    /// The file's mark changes.
+    /// The file's mark changes, and its length is durable.
     Protect { node: NodeId, read_only: bool },
 }
 
@@ -322,7 +322,10 @@ impl Image {
                 self.collect();
             }
             Effect::Protect { node, read_only } => {
-                self.with_node(*node, |file| file.read_only = *read_only)
+                self.with_node(*node, |file| {
+                    file.read_only = *read_only;
+                    file.settle(&file.unsynced_lengths());
+                });
             }
         }
     }

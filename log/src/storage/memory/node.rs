@@ -64,13 +64,14 @@ impl FileNode {
     /// Makes these changes durable, in the order they were begun in. What is written behind the durable
     /// end takes the length with it, as fdatasync(2) does.
     pub(super) fn settle(&mut self, ids: &[ChangeId]) {
-        let is_named = |change: &DataChange| ids.contains(&change.id);
-        let mut named = self.changes.iter().filter(|change| is_named(change));
-        let needs_length = named.any(|change| change.data.ends_behind(self.durable.len()));
-        let is_length = |it: &DataChange| matches!(it.data, Data::Resize { .. }) && !it.in_flight;
+        let mut named = self.changes.iter().filter(|it| ids.contains(&it.id));
+        let lengths = match named.any(|it| it.data.ends_behind(self.durable.len())) {
+            true => self.unsynced_lengths(),
+            false => Vec::new(),
+        };
         let (settled, pending) = std::mem::take(&mut self.changes)
             .into_iter()
-            .partition::<Vec<_>, _>(|it| is_named(it) || (needs_length && is_length(it)));
+            .partition::<Vec<_>, _>(|it| ids.contains(&it.id) || lengths.contains(&it.id));
         self.changes = pending;
         for change in settled {
             change.data.apply(&mut self.durable);
@@ -104,6 +105,13 @@ impl FileNode {
     pub(super) fn unsynced(&self) -> Vec<ChangeId> {
         let completed = self.changes.iter().filter(|change| !change.in_flight);
         completed.map(|change| change.id).collect()
+    }
+
+    /// Those of them that change its length.
+    pub(super) fn unsynced_lengths(&self) -> Vec<ChangeId> {
+        let is_length = |it: &&DataChange| matches!(it.data, Data::Resize { .. }) && !it.in_flight;
+        let lengths = self.changes.iter().filter(is_length);
+        lengths.map(|change| change.id).collect()
     }
 
     /// Flips a bit at rest.

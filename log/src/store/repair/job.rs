@@ -341,9 +341,10 @@ impl RepairJob {
         Ok(())
     }
 
-    /// See [`Copying::outgrown`].
+    /// See [`Copying::outgrown`]. Nothing of a file whose footer says where its entries end.
     pub(super) fn outgrown(&self) -> Option<u64> {
-        self.copying.as_ref()?.outgrown()
+        let copying = self.copying.as_ref().filter(|_| self.footer.is_none());
+        copying?.outgrown()
     }
 
     /// What was opened in vain is closed with the rest.
@@ -669,8 +670,8 @@ impl RepairJob {
 
 /// Copying.
 impl RepairJob {
-    /// Makes the copy's file.
-    pub(super) fn begin_copy(&mut self, owner: &Owner) -> Step {
+    /// Makes the copy's file; without a footer, of `least` bytes or more.
+    pub(super) fn begin_copy(&mut self, owner: &Owner, least: u64) -> Step {
         let facts = &self.segment;
         let identity = *self.identity.get_or_insert(FileIdentity {
             first_frame: u32::try_from(facts.first_frame).expect("at most 1 MiB"),
@@ -684,9 +685,7 @@ impl RepairJob {
         });
         self.len = match &self.footer {
             Some(_) => self.found_len,
-            None => identity
-                .size
-                .max(self.found_len.next_multiple_of(self.align)),
+            None => (identity.size.max(self.found_len).max(least)).next_multiple_of(self.align),
         };
         let footer_len = self
             .footer

@@ -1,5 +1,6 @@
 //! Settings, and the limits that are no settings.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 /// The largest body of a frame, in bytes: a base with the largest state and its epochs.
@@ -38,6 +39,9 @@ pub struct StoreConfig {
     /// are copied, one behind the other: their ends and the zeros before them would be too much of them.
     /// That is done as soon as so many bytes of them wait for a write to end.
     pub in_place_bytes: usize,
+    /// How many groups' writes are under way at once, if the fastest of late has taken a millisecond or
+    /// less; as many more as it has taken longer. Others wait in turn, and take along what comes meanwhile.
+    pub writes_at_once: NonZeroU32,
     /// Whether sealed files are read from mappings; otherwise by direct reads. The first
     /// reader of a file of 16 MiB or more reads directly either way.
     pub map_sealed: bool,
@@ -67,6 +71,7 @@ impl Default for StoreConfig {
             seed: 0,
             tail_cache_bytes: 64 << 20,
             in_place_bytes: 64 << 10,
+            writes_at_once: const { NonZeroU32::new(32).unwrap() },
             map_sealed: false,
             replay_bytes_per_second: 128 << 20,
             open_files_max: 4_096,

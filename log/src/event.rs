@@ -139,6 +139,8 @@ pub struct Counters {
     pub entries_per_write_max: u64,
     /// The most writes that were in flight at once, over all groups.
     pub writes_in_flight_max: u64,
+    /// Writes that had to wait for their turn, since as many were in flight as may be.
+    pub queued_writes: u64,
     /// Writes of the journal.
     pub journal_writes: u64,
     /// Reads that were answered from memory.

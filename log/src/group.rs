@@ -74,6 +74,8 @@ pub(crate) struct Group {
     /// Since when there is something to write and no file to write it to.
     pub(crate) waits_since: Option<Duration>,
     pub(crate) staged: VecDeque<Staged>,
+    /// Whether it waits for its turn at the disk.
+    pub(crate) is_queued: bool,
     pub(crate) in_flight: Option<Box<Write>>,
     /// The write behind that one, as far as it is laid out. Nothing is taken back of it: to cuts and bases it
     /// is on its way, too.
@@ -179,6 +181,7 @@ impl Group {
             preparing: Preparing::Idle,
             waits_since: None,
             staged: VecDeque::new(),
+            is_queued: false,
             in_flight: None,
             next: None,
             writes: Writes::default(),

@@ -7,6 +7,7 @@ mod growth;
 mod lookup;
 mod open;
 mod pace;
+mod queue;
 mod readers;
 mod reading;
 mod repair;
@@ -103,7 +104,9 @@ pub struct Store<S> {
     /// Counts reads, to find the file that was read least recently.
     read_clock: u64,
     room: Room,
-    writes_in_flight: u64,
+    writes_in_flight: u32,
+    /// Groups whose next write waits for those to be fewer, each once.
+    queued: VecDeque<GroupId>,
     write_rate: Rate,
     write_times: WriteTimes,
     /// When a write of a group was last begun.
@@ -434,6 +437,7 @@ impl<S: Storage> Store<S> {
         self.drive_repairs();
         self.drive_scrub();
         self.unlink_next();
+        self.start_due_writes();
         while let Some(group) = self.dirty.pop_first() {
             self.drive(group);
         }
@@ -461,7 +465,7 @@ impl<S: Storage> Store<S> {
     /// completes before; nothing if nothing waits for time to pass.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Duration> {
-        if !self.events.is_empty() || !self.dirty.is_empty() {
+        if !self.events.is_empty() || !self.dirty.is_empty() || self.has_due_writes() {
             return Some(self.now);
         }
         let idle = self

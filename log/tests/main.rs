@@ -12,6 +12,7 @@ mod growth;
 mod inspect;
 mod next_write;
 mod quarantine;
+mod queue;
 mod reads;
 mod recycling;
 mod removal;

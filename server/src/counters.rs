@@ -117,6 +117,8 @@ node_counters! {
     gauge entries_per_write_max;
     /// The most writes of log files that one shard had in flight at once.
     gauge writes_in_flight_max;
+    /// Writes that had to wait for their turn, since as many were in flight as may be.
+    counter queued_writes;
     /// Writes of the hard-state journal.
     counter journal_writes;
     /// Reads of entries that were answered from memory.
@@ -341,6 +343,7 @@ impl NodeCounters {
         self.file_wait_micros += u64::try_from(log.file_wait.as_micros()).unwrap_or(u64::MAX);
         self.zeroed_bytes += log.zeroed_bytes;
         self.files_sealed += log.files_sealed;
+        self.queued_writes += log.queued_writes;
         self.files_grown += log.files_grown;
         self.files_recycled += log.files_recycled;
         self.files_unlinked += log.files_unlinked;

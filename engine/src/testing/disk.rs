@@ -1,6 +1,7 @@
 //! A node's disk, which survives the node, and the stores of its lives.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -158,6 +159,7 @@ impl Disk {
                 seed: self.rng.u64(..),
                 tail_cache_bytes: self.rng.usize(0..200_000),
                 in_place_bytes: self.rng.usize(0..20_000),
+                writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..8)),
                 map_sealed: self.rng.bool(),
                 recycle_bytes: self.rng.u64(0..1_000_000),
                 reserve_bytes: 0,

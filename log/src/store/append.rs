@@ -44,7 +44,7 @@ impl<S: Storage> Store<S> {
                     self.counters.file_waits += 1;
                     self.counters.file_wait += self.now.saturating_sub(since);
                 }
-                self.submit_write(group);
+                self.write_in_turn(group);
             }
         }
         let state = &self.groups[&group];
@@ -55,7 +55,7 @@ impl<S: Storage> Store<S> {
         }
     }
 
-    fn submit_write(&mut self, group: GroupId) {
+    pub(super) fn submit_write(&mut self, group: GroupId) {
         let state = &self.groups[&group];
         if state.next.is_none() || state.next_takes_more(self.now) {
             self.lay_out(group);
@@ -74,7 +74,7 @@ impl<S: Storage> Store<S> {
         *most = (*most).max(write.entries);
         self.writes_in_flight += 1;
         let most = &mut self.counters.writes_in_flight_max;
-        *most = (*most).max(self.writes_in_flight);
+        *most = (*most).max(u64::from(self.writes_in_flight));
         let op = write.op();
         self.submit(Action::Write(group, self.now), op);
     }

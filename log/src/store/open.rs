@@ -114,6 +114,7 @@ impl<S: Storage> Store<S> {
             read_clock: 0,
             room: Room::default(),
             writes_in_flight: 0,
+            queued: VecDeque::new(),
             write_rate: Rate::default(),
             write_times: WriteTimes::default(),
             wrote_at: None,

@@ -57,11 +57,15 @@ impl WriteTimes {
         self.mean = (self.mean * (WRITES_IN_MEAN - 1) + took) / WRITES_IN_MEAN;
     }
 
+    /// How long a write takes that meets no queue; no time before the first.
+    pub(super) fn fastest(&self) -> Duration {
+        self.fastest[0].min(self.fastest[1])
+    }
+
     /// How far apart reads of a [piece](PIECE_BYTES) each are to begin. The rates are bytes a second:
     /// what may be read in any case, and what is written.
     pub(super) fn spacing(&self, read_rate_min: u64, write_rate: u64) -> Duration {
-        let fastest = self.fastest[0].min(self.fastest[1]);
-        let too_long = self.mean.saturating_sub(fastest * TOLERATED);
+        let too_long = self.mean.saturating_sub(self.fastest() * TOLERATED);
         let rate = read_rate_min.saturating_add(write_rate.saturating_mul(READ_FOR_EACH));
         let most = Duration::from_micros(PIECE_BYTES as u64 * 1_000_000 / rate.max(1));
         (too_long * GAIN).min(most)

@@ -1,6 +1,7 @@
 //! A store with two groups beside a naive model, driven at random, with crashes.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -71,6 +72,7 @@ impl World {
             seed: self.rng.u64(..),
             tail_cache_bytes: self.rng.usize(0..200_000),
             in_place_bytes: self.rng.usize(0..20_000),
+            writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..2)),
             map_sealed: self.rng.bool(),
             recycle_bytes: self.rng.u64(0..400_000),
             ..config()

@@ -21,6 +21,8 @@ PATIENCE_S = 90
 CONSUMER = "reader"
 # What batches of the bare path are made of.
 BLOCK_BYTES = 4_096
+# How far apart a load at a fixed rate wakes up at least (bench/src/pace.rs).
+TICK_MS = 0.25
 
 
 @dataclasses.dataclass(frozen=True)
@@ -146,11 +148,13 @@ class BarePath:
                 "cpu_seconds_per_gb": said["cpu_seconds_per_gb"]["median"]}
 
     def latency(self, load: Load) -> dict:
-        """What comes in a linger, or without one in a millisecond, as one batch. Its time counts from when it is
-        whole, so a record would have waited for up to a linger more."""
-        batches = max(1, min(load.rate, round(1_000 / (load.linger_ms or 1))))
-        batch_bytes = math.ceil(load.rate * load.record_bytes / batches / BLOCK_BYTES) * BLOCK_BYTES
-        said = self._run(load, "--rate", batches, "--batch-bytes", batch_bytes)
+        """Of the records, in batches as `highwater bench produce` has them: what one of its ticks brings, and those
+        that begin before the linger is over or end it."""
+        batch_ms = TICK_MS * (1 + math.ceil(load.linger_ms / TICK_MS))
+        records = max(1, round(load.rate * batch_ms / 1_000))
+        batches = round(load.rate / records)
+        batch_bytes = math.ceil(records * load.record_bytes / BLOCK_BYTES) * BLOCK_BYTES
+        said = self._run(load, "--rate", batches, "--batch-records", records, "--batch-bytes", batch_bytes)
         kept_up = said["mb_per_second"]["median"] * 1e6 / (batches * batch_bytes)
         return {**said["latency"], "records_per_second": kept_up * load.rate}
 

@@ -340,21 +340,21 @@ class Turns(unittest.TestCase):
         for name, linger_ms in (("highwater tcp", 0.25), ("kafka", 1)):
             self.assertEqual(self.drivers[name].produce.call_args.args[1].linger_ms, linger_ms)
 
-    def test_the_bare_path_is_sent_what_comes_in_a_linger_as_one_batch(self):
+    def test_the_bare_path_is_sent_the_batches_that_a_producer_makes(self):
         said = {"mb_per_second": {"median": 10.24}, "latency": {"p50_us": 900}}
-        load = loads.Load(1_024, 6, 4, 1, 3, rate=20_000, linger_ms=2)
+        load = loads.Load(1_024, 6, 4, 1, 3, rate=20_000, linger_ms=1.75)
         with mock.patch("loads.run", return_value=json.dumps(said)) as run:
             report = loads.BarePath(FOLDER, FOLDER, "fresh").latency(load)
-        self.assertEqual(run.call_args.args[0][-4:], ["--rate", 500, "--batch-bytes", 40_960])
+        self.assertEqual(run.call_args.args[0][-6:], ["--rate", 500, "--batch-records", 40, "--batch-bytes", 40_960])
         self.assertEqual(report, {"p50_us": 900, "records_per_second": 10_000})
 
     def test_a_linger_may_be_less_than_a_millisecond(self):
         said = {"mb_per_second": {"median": 1}, "latency": {}}
-        for linger_ms, batches in ((0.5, 2_000), (0, 1_000)):
+        for linger_ms, batches in ((0.2, 2_000), (0, 4_000)):
             load = loads.Load(1_024, 6, 4, 1, 3, rate=20_000, linger_ms=linger_ms)
             with mock.patch("loads.run", return_value=json.dumps(said)) as run:
                 loads.BarePath(FOLDER, FOLDER, "fresh").latency(load)
-            self.assertEqual(run.call_args.args[0][-4:-2], ["--rate", batches])
+            self.assertEqual(run.call_args.args[0][-6:-4], ["--rate", batches])
 
     def test_each_measurement_has_a_topic_that_is_removed(self):
         self.compare("highwater tcp")

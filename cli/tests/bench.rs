@@ -300,7 +300,14 @@ fn pipeline(arguments: &[&str]) -> std::process::Output {
 #[test]
 fn the_bare_path_is_measured_as_it_was_asked_for() {
     let short = ["--runs", "2", "--seconds", "0.4", "--warm-up", "0.1"];
-    let small = ["--batch-bytes", "20480", "--rate", "100"];
+    let small = [
+        "--batch-bytes",
+        "20480",
+        "--batch-records",
+        "20",
+        "--rate",
+        "100",
+    ];
     let steady = ["--files", "steady", "--datagram-bytes", "1452"];
     for arguments in [
         &short[..],
@@ -321,7 +328,11 @@ fn the_bare_path_is_measured_as_it_was_asked_for() {
             // However late they are sent, no more than 51 batches of 20 KiB are due by the end of the
             // 0.4 seconds that count; and all that were due in them are waited for.
             assert!(rate["max"].as_f64() < Some(2.7), "{report}");
-            assert!(report["latency"]["p50_us"].as_u64() > Some(0), "{report}");
+            // Half of the records have waited so long for their batch.
+            assert!(
+                report["latency"]["p50_us"].as_u64() > Some(4_500),
+                "{report}"
+            );
         }
         let datagram = match arguments.contains(&"1452") {
             true => 1_452,

@@ -1,6 +1,7 @@
 //! The client: sends batches, and counts those that are acknowledged.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Bytes, BytesMut};
@@ -122,6 +123,7 @@ impl Client {
             batch_bytes: load.batch_bytes,
             window_bytes: load.window_bytes,
             rate: load.rate,
+            batch_records: load.batch_records,
             peer_transport: load.peer_transport,
             datagram_bytes: (load.peer_transport == PeerTransport::Quic)
                 .then_some(load.links().datagram_bytes),
@@ -224,9 +226,18 @@ impl Client {
         self.acknowledged += 1;
         self.backlog.forward(&self.hub)?;
         if window.holds(intended) {
-            self.latencies.record(intended.elapsed());
+            self.count(intended.elapsed());
         }
         Ok(())
+    }
+
+    /// The records of a batch that has taken so long: each has waited for those behind it, too.
+    fn count(&mut self, of_batch: Duration) {
+        let records = u32::from(self.load.batch_records.get());
+        let between = self.load.rate.map_or(Duration::ZERO, |rate| due(1, rate));
+        for behind in 0..records {
+            self.latencies.record(of_batch + between * behind / records);
+        }
     }
 
     /// The run is over when all that it has sent is acknowledged, and on all three disks: who comes

@@ -18,6 +18,7 @@ mod node;
 mod setup;
 mod wire;
 
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,6 +89,9 @@ pub struct PipelineLoad {
     pub window_bytes: usize,
     /// Batches a second; as many as are acknowledged, if there is none.
     pub rate: Option<u32>,
+    /// At a rate, how many records a batch stands for. They came evenly since the batch before, the last
+    /// when it is due, and latency is theirs.
+    pub batch_records: NonZeroU16,
     /// What carries the links.
     pub peer_transport: PeerTransport,
     /// The largest UDP payload of QUIC, in bytes; as large as loopback takes, if there is none.
@@ -115,6 +119,7 @@ impl Default for PipelineLoad {
             batch_bytes: 1 << 20,
             window_bytes: 8 << 20,
             rate: None,
+            batch_records: NonZeroU16::MIN,
             peer_transport: PeerTransport::Quic,
             datagram_bytes: None,
             files: Files::Fresh,
@@ -136,6 +141,8 @@ pub struct PipelineReport {
     pub window_bytes: usize,
     /// Batches a second that were to be sent; nothing if as many as were acknowledged.
     pub rate: Option<u32>,
+    /// How many records a batch stood for.
+    pub batch_records: NonZeroU16,
     /// What carried the links.
     pub peer_transport: PeerTransport,
     /// The largest UDP payload that was tried, in bytes; nothing with TCP.
@@ -150,7 +157,7 @@ pub struct PipelineReport {
     pub mb_per_second: Spread,
     /// Processor seconds of all four processes for each 10^9 bytes.
     pub cpu_seconds_per_gb: Spread,
-    /// From when a batch was to be sent to its acknowledgement, over all runs.
+    /// From when a batch, or each of its records, was to be sent to its acknowledgement, over all runs.
     pub latency: Percentiles,
 }
 

@@ -74,7 +74,7 @@ enum Action {
     #[command(after_help = "Examples:
   highwater bench limits pipeline --dir /var/lib/highwater
   highwater bench limits pipeline --dir . --files steady --datagram-bytes 1452
-  highwater bench limits pipeline --dir . --batch-bytes 20480 --rate 1000")]
+  highwater bench limits pipeline --dir . --batch-bytes 20480 --batch-records 20 --rate 1000")]
     Pipeline(PipelineArguments),
     /// A node of the pipeline; started by `pipeline` alone.
     #[command(hide = true)]

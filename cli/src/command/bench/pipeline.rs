@@ -1,5 +1,6 @@
 //! `highwater bench limits pipeline`: the bare replicated path.
 
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,10 @@ pub(super) struct PipelineArguments {
     /// Batches a second [default: as many as are acknowledged].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
+    /// How many records a batch stands for. They come evenly, and latency counts from when each did, as
+    /// that of a producer which lingers.
+    #[arg(long, value_name = "N", default_value_t = NonZeroU16::MIN, requires = "rate")]
+    batch_records: NonZeroU16,
     /// What carries the links.
     #[arg(long, value_enum, default_value_t = PeerTransportName::Quic)]
     peer_transport: PeerTransportName,
@@ -113,6 +118,7 @@ impl PipelineArguments {
             batch_bytes: self.batch_bytes,
             window_bytes: self.window_bytes,
             rate: self.rate,
+            batch_records: self.batch_records,
             peer_transport: self.peer_transport.into(),
             datagram_bytes: self.datagram_bytes,
             files,
@@ -153,8 +159,12 @@ pub(super) fn pipeline_text(report: &PipelineReport) -> String {
         partitions => format!(" to {partitions} partitions"),
     };
     let rate = (report.rate).map_or_else(String::new, |rate| format!(", {rate} a second"));
+    let records = match report.batch_records.get() {
+        1 => String::new(),
+        records => format!(" and {records} records"),
+    };
     format!(
-        "pipeline batches of {} bytes{partitions}{rate}, {links}: {} MB/s; CPU seconds per GB, all four \
+        "pipeline batches of {} bytes{records}{partitions}{rate}, {links}: {} MB/s; CPU seconds per GB, all four \
          processes: {}; latency {}",
         report.batch_bytes,
         spread_text(&report.mb_per_second),

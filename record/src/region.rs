@@ -4,14 +4,14 @@
 //! of the program too keeps the gaps between those that stay: a node with a thousand partitions had
 //! 270 MB of buffers and twice that of memory. Given back to the system each time, half a gigabyte
 //! a second comes again page by page. Here neighbours that are free become one again at once, the
-//! lowest place that fits is taken, and pages that were touched once stay. Small buffers lie here
+//! smallest gap that fits is taken, and pages that were touched once stay. Small buffers lie here
 //! too: with memory of their own, a node would keep the most that it ever needed of both kinds.
 #![expect(
     unsafe_code,
     reason = "memory that outlives whoever uses a part of it is asked from the system"
 )]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ptr::NonNull;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -31,43 +31,24 @@ pub(crate) struct Region {
 }
 
 /// What is free.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Free {
     /// Where, and how long. No two touch each other.
     gaps: BTreeMap<usize, usize>,
-    /// By powers of two: no gap of at least that many bytes lies before this place. A thousand
-    /// partitions leave thousands of small gaps, which nobody who needs more has to look at.
-    first: [usize; usize::BITS as usize],
+    /// The same, by length and then by place. Small writes leave thousands of small gaps, which nobody
+    /// who needs more has to look at.
+    by_len: BTreeSet<(usize, usize)>,
 }
 
 impl Free {
-    fn new(at: usize, len: usize) -> Free {
-        Free {
-            gaps: BTreeMap::from([(at, len)]),
-            first: [0; usize::BITS as usize],
-        }
-    }
-
-    /// The lowest gap that has so many bytes, at least one.
-    fn find(&mut self, bytes: usize) -> Option<(usize, usize)> {
-        let power = bytes.ilog2();
-        let first = &mut self.first[power as usize];
-        let mut gaps = (self.gaps.range(*first..)).filter(|&(_, &len)| len >> power > 0);
-        let mut gap = gaps.next();
-        *first = gap.map_or(usize::MAX, |(&at, _)| at);
-        while let Some((_, &len)) = gap
-            && len < bytes
-        {
-            gap = gaps.next();
-        }
-        gap.map(|(&at, &len)| (at, len))
-    }
-
     fn add(&mut self, at: usize, len: usize) {
         self.gaps.insert(at, len);
-        for first in &mut self.first[..=len.ilog2() as usize] {
-            *first = at.min(*first);
-        }
+        self.by_len.insert((len, at));
+    }
+
+    fn remove(&mut self, at: usize, len: usize) {
+        self.gaps.remove(&at);
+        self.by_len.remove(&(len, at));
     }
 }
 
@@ -102,11 +83,13 @@ impl Region {
         // Without huge pages it is slower, and that is all.
         let _ = advised;
         let first = start.addr().next_multiple_of(alignment) - start.addr();
+        let mut free = Free::default();
+        free.add(first, len - first);
         Some(Region {
             start: NonNull::new(start.cast())?,
             len,
             alignment,
-            free: Mutex::new(Free::new(first, len - first)),
+            free: Mutex::new(free),
         })
     }
 
@@ -122,10 +105,10 @@ impl Region {
             "a part of {bytes} bytes"
         );
         let mut free = self.free();
-        let (at, len) = free.find(bytes)?;
-        free.gaps.remove(&at);
+        let &(len, at) = free.by_len.range((bytes, 0)..).next()?;
+        free.remove(at, len);
         if len > bytes {
-            free.gaps.insert(at + bytes, len - bytes);
+            free.add(at + bytes, len - bytes);
         }
         // SAFETY: free ranges lie within the mapping.
         Some(unsafe { self.start.add(at) })
@@ -141,18 +124,16 @@ impl Region {
         assert!(at < self.len && bytes <= self.len - at, "a part of another");
         let mut free = self.free();
         let (mut from, mut to) = (at, at + bytes);
-        if let Some((&before, &len)) = free.gaps.range(..at).next_back() {
+        if let Some((&before, &len)) = free.gaps.range(..to).next_back() {
             assert!(before + len <= at, "given back twice");
             if before + len == at {
                 from = before;
+                free.remove(before, len);
             }
         }
-        if let Some((&behind, &len)) = free.gaps.range(at..).next() {
-            assert!(behind >= to, "given back twice");
-            if behind == to {
-                to = behind + len;
-                free.gaps.remove(&behind);
-            }
+        if let Some(&len) = free.gaps.get(&to) {
+            free.remove(to, len);
+            to += len;
         }
         free.add(from, to - from);
     }
@@ -178,7 +159,7 @@ mod tests {
     const PART: usize = 4096;
 
     #[test]
-    fn the_lowest_gap_that_fits_is_taken() {
+    fn of_gaps_that_fit_alike_the_lowest_is_taken() {
         let region = Region::new(10 * PART + 7, PART).unwrap();
         let parts: Vec<_> = (0..5).map(|_| region.take(2 * PART).unwrap()).collect();
         assert!(parts.is_sorted(), "side by side");
@@ -212,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_do_not_overlap_and_lie_as_low_as_they_can() {
+    fn parts_do_not_overlap_and_lie_in_the_smallest_gap_that_fits() {
         let region = Region::new(64 * PART, PART).unwrap();
         let mut rng = fastrand::Rng::with_seed(2);
         let mut held: Vec<(NonNull<u8>, usize)> = Vec::new();
@@ -220,11 +201,12 @@ mod tests {
             if rng.bool() {
                 let bytes = rng.usize(1..9) * PART;
                 let gaps = region.free().gaps.clone();
-                let lowest = gaps.into_iter().find(|&(_, len)| len >= bytes);
+                let fitting = gaps.into_iter().filter(|&(_, len)| len >= bytes);
+                let smallest = fitting.min_by_key(|&(_, len)| len);
                 let part = region.take(bytes);
                 let start = region.start.addr().get();
                 let at = part.map(|part| part.addr().get() - start);
-                assert_eq!(at, lowest.map(|(at, _)| at));
+                assert_eq!(at, smallest.map(|(at, _)| at));
                 let Some(part) = part else {
                     continue;
                 };

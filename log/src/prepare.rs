@@ -282,8 +282,8 @@ const ZEROED_AT_ONCE: u64 = 128 << 10;
 /// The largest file that is zeroed as it is made, while somebody waits for it, in bytes.
 const ZEROED_WHEN_MADE_MAX: u64 = 1 << 20;
 
-/// More room is asked for when this part of a file is written; if it has grown, and so has no successor
-/// that takes time to be zeroed, when this part is left.
+/// More room is asked for when this part of a file is written, which leaves time to zero the next. Of one
+/// that has grown, when this part is left: its group needed no zeros.
 pub(crate) const ASKED_AHEAD: u64 = 4;
 
 /// The next file is to be zeroed when this part of the one before it is left.

@@ -165,12 +165,10 @@ impl Group {
     pub(crate) fn wants_file_ahead(&self, now: Duration) -> bool {
         let ahead = self.active.as_ref().is_some_and(|active| {
             let part = active.len / ASKED_AHEAD;
-            active.position
-                > if active.has_grown {
-                    active.len - part
-                } else {
-                    part
-                }
+            match active.has_grown {
+                true => active.len - active.position < part,
+                false => active.position > part,
+            }
         });
         let wanted = !self.is_idle() || self.no_space;
         ahead && wanted && self.preparing.can_start(now) && !self.dropping

@@ -1,6 +1,6 @@
 //! A small file grows, where the next one would only be reserved anew.
 //!
-//! To leave a file for another takes eight syncs: of the new file and two directories, and of the old
+//! To leave a file for another takes six syncs at least: of the new file and two directories, and of the old
 //! one's footer, length and mode. That is nothing for 100 MB, and a third of all work where a thousand
 //! groups have files of a few. To grow takes one call and no sync, for the same blocks.
 //!

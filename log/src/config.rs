@@ -12,7 +12,7 @@ pub const SNAPSHOT_BYTES_MAX: usize = 64 << 20;
 /// What one write gathers at most, in bytes; a larger entry goes alone.
 pub const WRITE_BYTES_MAX: usize = 4 << 20;
 
-/// The smallest file, in bytes. A group's first one has this size.
+/// The smallest file, in bytes.
 pub const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 /// The largest file, in bytes (unless a single entry is larger).

@@ -42,8 +42,8 @@ pub struct StoreConfig {
     /// How many groups' writes are under way at once, if the fastest of late has taken a millisecond or
     /// less; as many more as it has taken longer. Others wait in turn, and take along what comes meanwhile.
     pub writes_at_once: NonZeroU32,
-    /// Whether sealed files are read from mappings; otherwise by direct reads. The first
-    /// reader of a file of 16 MiB or more reads directly either way.
+    /// Whether sealed files are read from mappings; otherwise by direct reads. A file of 16 MiB or
+    /// more is read directly either way, except where it was [read in turn](crate::Store::read_in_turn) before.
     pub map_sealed: bool,
     /// How much may be [read in turn](crate::Store::read_in_turn) in a second however long writes queue,
     /// in bytes, beside four times what is written.

@@ -389,8 +389,8 @@ fn who_reads_a_log_through_has_the_disk_read_it_once() {
     }
 }
 
-#[test]
-fn a_large_file_is_mapped_for_its_second_reader() {
+/// Three entries in a large file that is sealed and may be mapped, long after the last write.
+fn with_a_large_file() -> Node<Slow> {
     let mapped = StoreConfig {
         map_sealed: true,
         ..config()
@@ -402,13 +402,32 @@ fn a_large_file_is_mapped_for_its_second_reader() {
     seal_all(&mut node);
     node.now += Duration::from_secs(10);
     node.settle();
-    let mut is_mapped = |index| {
-        check_body(&node.read(GROUP, index, 1).unwrap()[0]);
-        node.store.counters().mapped_bytes > 0
-    };
+    node
+}
+
+/// Consumes an entry, and says whether any has come from a mapping so far.
+fn maps(node: &mut Node<Slow>, index: u64) -> bool {
+    check_body(&node.consume(GROUP, index));
+    node.store.counters().mapped_bytes > 0
+}
+
+#[test]
+fn a_large_file_is_mapped_for_its_second_consumer() {
+    let mut node = with_a_large_file();
     // The first one asks again for what its answer had no room for.
-    assert_eq!([1, 2, 2, 3].map(&mut is_mapped), [false; 4]);
-    assert!(is_mapped(1));
+    let mapped = [1, 2, 2, 3].map(|index| maps(&mut node, index));
+    assert_eq!(mapped, [false; 4]);
+    assert!(maps(&mut node, 1));
+}
+
+#[test]
+fn followers_that_catch_up_leave_a_large_file_unmapped_for_its_first_consumer() {
+    let mut node = with_a_large_file();
+    for index in [2, 3, 1, 2, 3] {
+        check_body(&node.read(GROUP, index, 1).unwrap()[0]);
+    }
+    let mapped = [1, 2, 3].map(|index| maps(&mut node, index));
+    assert_eq!(mapped, [false; 3]);
 }
 
 /// Two reads in turn behind a write that has taken long: the first is done, the second waits.

@@ -268,7 +268,7 @@ fn a_large_file_that_was_mapped_is_not_used_again() {
         node.now += GroupConfig::default().segment_age;
         fill(&mut node, GROUP, 1);
         for index in [1, 2, 1] {
-            node.read(GROUP, index, 1).unwrap();
+            node.consume(GROUP, index);
         }
         node.store.drop_group(GROUP).unwrap();
         node.idle();

@@ -59,7 +59,7 @@ pub(crate) struct Segment {
     pub(crate) may_be_lent: bool,
     /// When it was last read, as the store counts reads.
     pub(crate) last_read: u64,
-    /// Where the furthest read of entries has begun in this life.
+    /// Where the furthest [read in turn](crate::Store::read_in_turn), a consumer's, has begun in this life.
     pub(crate) furthest_read: u64,
     /// The entry that the newest snapshot in its footer includes.
     pub(crate) snapshot_at: Option<LogIndex>,

@@ -39,6 +39,7 @@ pub(super) struct ReadJob {
     group: GroupId,
     ticket: Ticket,
     goal: Goal,
+    begin: Begin,
     /// The file it reads.
     sequence: Sequence,
     salt: u64,
@@ -160,7 +161,7 @@ impl<S: Storage> Store<S> {
         };
         let goal = Goal::Entries { from, max_bytes };
         let position = segment.points.for_index(from).map(|point| point.position);
-        let job = new_job(state, segment, ticket, goal, position);
+        let job = new_job(state, segment, ticket, goal, begin, position);
         self.counters.cache_misses += 1;
         if waits {
             self.counters.spaced_reads += 1;
@@ -221,7 +222,8 @@ impl<S: Storage> Store<S> {
         let segment = segment.expect("the caller chose one of the group's files");
         let point = segment.points.for_timestamp(timestamp);
         let position = point.map(|point| point.position);
-        let job = new_job(state, segment, ticket, Goal::Timestamp(timestamp), position);
+        let goal = Goal::Timestamp(timestamp);
+        let job = new_job(state, segment, ticket, goal, Begin::AtOnce, position);
         self.start_read(job);
     }
 
@@ -246,7 +248,8 @@ impl<S: Storage> Store<S> {
         segment.last_read = clock;
         let mapped =
             map_sealed && segment.state == SegmentState::Sealed && !job.passes_through(segment);
-        if matches!(job.goal, Goal::Entries { .. }) {
+        // That a follower has needed a file once does not say that anybody will again.
+        if matches!(job.begin, Begin::InTurn) {
             segment.furthest_read = segment.furthest_read.max(job.position);
         }
         let (mapping, file) = (segment.mapping.clone(), segment.file);
@@ -560,6 +563,7 @@ fn new_job(
     segment: &Segment,
     ticket: Ticket,
     goal: Goal,
+    begin: Begin,
     position: Option<u64>,
 ) -> ReadJob {
     let position = position.unwrap_or(segment.first_frame);
@@ -571,6 +575,7 @@ fn new_job(
         group: state.id,
         ticket,
         goal,
+        begin,
         sequence: segment.sequence,
         salt: segment.salt,
         cuts: state.cuts,
@@ -599,7 +604,7 @@ fn first_len(segment: &Segment, position: u64, from: LogIndex, max_bytes: usize)
 }
 
 impl ReadJob {
-    /// Whether it is the first to come this far in a large file. What was written directly is not in the
+    /// Whether no consumer has come this far in a large file. What was written directly is not in the
     /// page cache, and to bring it there takes twice the processor time of a direct read, or more. That is
     /// left to whoever shows that it is wanted again, by beginning further back: the first one repeats its
     /// last read whenever an answer had no room for that.

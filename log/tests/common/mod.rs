@@ -275,7 +275,20 @@ impl<S: Storage> Node<S> {
     ) -> Result<Vec<Entry>, ReadError> {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
-        match self.store.read(group, LogIndex(from), max_bytes, ticket)? {
+        let read = self.store.read(group, LogIndex(from), max_bytes, ticket)?;
+        self.finish(read, ticket)
+    }
+
+    /// Reads one entry as a consumer does. Writes must not queue: no time passes.
+    pub(crate) fn consume(&mut self, group: GroupId, index: u64) -> Entry {
+        self.next_ticket += 1;
+        let ticket = Ticket(self.next_ticket);
+        let read = self.store.read_in_turn(group, LogIndex(index), 1, ticket);
+        self.finish(read.unwrap(), ticket).unwrap().remove(0)
+    }
+
+    fn finish(&mut self, read: Read, ticket: Ticket) -> Result<Vec<Entry>, ReadError> {
+        match read {
             Read::Ready(entries) => Ok(entries),
             Read::Pending => {
                 self.settle();

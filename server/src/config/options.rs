@@ -49,7 +49,7 @@ pub const OPTIONS: &[OptionDoc] = &[
     },
     OptionDoc {
         key: "node.map_sealed",
-        text: "Read sealed files through read-only mappings; else with `pread`. The first reader \
+        text: "Read sealed files through read-only mappings; else with `pread`. The first consumer \
                of a large file bypasses the page cache either way.",
     },
     OptionDoc {

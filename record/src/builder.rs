@@ -1,10 +1,14 @@
 //! Making batches, as producers do.
 
+mod plain;
+
+pub use plain::{PlainBatch, PlainBatchError};
+
 use crate::compression::{Compression, compress};
 use crate::crc::crc32c;
 use crate::header::ProducerStamp;
 use crate::layout::{
-    ATTRIBUTES, BASE_SEQUENCE, BASE_TIMESTAMP, BATCH_HEADER_BYTES, BATCH_LENGTH,
+    ATTRIBUTES, BASE_OFFSET, BASE_SEQUENCE, BASE_TIMESTAMP, BATCH_HEADER_BYTES, BATCH_LENGTH,
     BATCH_OVERHEAD_BYTES, BATCH_PREFIX_BYTES, CRC, LAST_OFFSET_DELTA, LEADER_EPOCH, MAGIC,
     MAGIC_AT, MAX_TIMESTAMP, PRODUCER_EPOCH, PRODUCER_ID, RECORDS_COUNT, TRANSACTIONAL,
 };
@@ -227,27 +231,53 @@ impl RecordBatchBuilder {
             compress(codec, &records, &mut self.bytes)
                 .map_err(|source| SealError::Compress { codec, source })?;
         }
-        self.write_header();
+        let head = Head {
+            attributes: self.attributes(),
+            count: self.count,
+            base_timestamp: self.base_timestamp,
+            max_timestamp: self.max_timestamp,
+            producer: self.producer,
+        };
+        head.write(&mut self.bytes);
         if self.bytes.capacity() / 2 > self.bytes.len() {
             self.bytes.shrink_to_fit();
         }
         Ok(self.bytes)
     }
 
-    fn write_header(&mut self) {
-        let length = signed(self.bytes.len() - BATCH_OVERHEAD_BYTES);
+    fn attributes(&self) -> i16 {
+        let codec = i16::from(self.compression.codec());
+        match self.transactional {
+            true => codec | TRANSACTIONAL,
+            false => codec,
+        }
+    }
+}
+
+/// What a batch's header says of it, beside its length and sum.
+struct Head {
+    attributes: i16,
+    count: u32,
+    base_timestamp: i64,
+    max_timestamp: i64,
+    producer: Option<ProducerStamp>,
+}
+
+impl Head {
+    /// Writes every byte of the header of a batch whose records are there.
+    fn write(&self, bytes: &mut [u8]) {
+        let length = signed(bytes.len() - BATCH_OVERHEAD_BYTES);
         let last_offset_delta = (self.count - 1).cast_signed();
-        let attributes = self.attributes();
         let producer = self.producer.unwrap_or(ProducerStamp {
             producer_id: -1,
             producer_epoch: -1,
             base_sequence: -1,
         });
-        let bytes = &mut self.bytes[..];
+        bytes[BASE_OFFSET].fill(0);
         bytes[BATCH_LENGTH].copy_from_slice(&length.to_be_bytes());
         bytes[LEADER_EPOCH].copy_from_slice(&(-1_i32).to_be_bytes());
         bytes[MAGIC_AT] = MAGIC;
-        bytes[ATTRIBUTES].copy_from_slice(&attributes.to_be_bytes());
+        bytes[ATTRIBUTES].copy_from_slice(&self.attributes.to_be_bytes());
         bytes[LAST_OFFSET_DELTA].copy_from_slice(&last_offset_delta.to_be_bytes());
         bytes[BASE_TIMESTAMP].copy_from_slice(&self.base_timestamp.to_be_bytes());
         bytes[MAX_TIMESTAMP].copy_from_slice(&self.max_timestamp.to_be_bytes());
@@ -257,14 +287,6 @@ impl RecordBatchBuilder {
         bytes[RECORDS_COUNT].copy_from_slice(&self.count.to_be_bytes());
         let crc = crc32c(&bytes[BATCH_PREFIX_BYTES..]);
         bytes[CRC].copy_from_slice(&crc.to_be_bytes());
-    }
-
-    fn attributes(&self) -> i16 {
-        let codec = i16::from(self.compression.codec());
-        match self.transactional {
-            true => codec | TRANSACTIONAL,
-            false => codec,
-        }
     }
 }
 
@@ -296,19 +318,16 @@ impl Content<'_> {
 
     /// Writes it; `len` is [`Content::len`].
     #[inline]
-    fn put(&self, len: usize, out: &mut Vec<u8>) {
+    fn put(&self, len: usize, out: &mut impl Sink) {
         let (time, offset) = (self.timestamp_delta, self.offset_delta.into());
         // The attributes are a byte of 0, and so is the number.
-        put_numbers(
-            out,
-            [length(len), 0, time, offset, nullable_length(self.key)],
-        );
-        out.extend_from_slice(self.key.unwrap_or_default());
-        put_nullable(out, self.value);
-        put_numbers(out, [length(self.headers.len())]);
+        out.put_numbers([length(len), 0, time, offset, nullable_length(self.key)]);
+        out.put_bytes(self.key.unwrap_or_default());
+        out.put_nullable(self.value);
+        out.put_numbers([length(self.headers.len())]);
         for header in self.headers {
-            put_nullable(out, Some(header.key));
-            put_nullable(out, header.value);
+            out.put_nullable(Some(header.key));
+            out.put_nullable(header.value);
         }
     }
 }
@@ -318,24 +337,38 @@ fn with_length(len: usize) -> usize {
     len.saturating_add(usize_len(len))
 }
 
-/// Appends numbers as varints. The vector grows once for all of them: for each it would cost more
-/// than to write it.
-#[inline]
-fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [i64; N]) {
-    let start = out.len();
-    out.extend_from_slice(&[0; NUMBERS_BYTES_MAX]);
-    let room: &mut [u8; NUMBERS_BYTES_MAX] = out.last_chunk_mut().expect("just added");
-    let mut written = 0;
-    for number in numbers {
-        written = write_varlong(room, written, number);
+/// What records are written into, from front to back.
+trait Sink {
+    /// As varints.
+    fn put_numbers<const N: usize>(&mut self, numbers: [i64; N]);
+
+    fn put_bytes(&mut self, bytes: &[u8]);
+
+    #[inline]
+    fn put_nullable(&mut self, bytes: Option<&[u8]>) {
+        self.put_numbers([nullable_length(bytes)]);
+        self.put_bytes(bytes.unwrap_or_default());
     }
-    out.truncate(start + written);
 }
 
-#[inline]
-fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
-    put_numbers(out, [nullable_length(bytes)]);
-    out.extend_from_slice(bytes.unwrap_or_default());
+impl Sink for Vec<u8> {
+    /// The vector grows once for all of them: for each it would cost more than to write it.
+    #[inline]
+    fn put_numbers<const N: usize>(&mut self, numbers: [i64; N]) {
+        let start = self.len();
+        self.extend_from_slice(&[0; NUMBERS_BYTES_MAX]);
+        let room: &mut [u8; NUMBERS_BYTES_MAX] = self.last_chunk_mut().expect("just added");
+        let mut written = 0;
+        for number in numbers {
+            written = write_varlong(room, written, number);
+        }
+        self.truncate(start + written);
+    }
+
+    #[inline]
+    fn put_bytes(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
 }
 
 /// As it is written: -1 for null.

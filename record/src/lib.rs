@@ -4,8 +4,8 @@
 //!   all of it charged to a [`Budget`].
 //! - Reading: [`SplitBatches`] cuts a row of batches, [`RecordBatch::parse`] checks one whole,
 //!   [`RecordBatch::records`] goes through its records, decompressed within [`BatchLimits`].
-//! - Writing: a [`RecordBatchBuilder`] seals records as a batch; [`stamp`] and its neighbours
-//!   change header fields later without touching records.
+//! - Writing: a [`RecordBatchBuilder`] seals records as a batch, a [`PlainBatch`] writes those that are all at hand
+//!   into the caller's memory; [`stamp`] and its neighbours change header fields later without touching records.
 //!
 //! This crate knows no files, sockets, clocks or log indexes. Everything here works on bytes
 //! that somebody else has read, and trusts none of them: whatever they claim, the answer is a
@@ -35,7 +35,7 @@ pub use budget::{Budget, BudgetExhausted, Charge};
 pub use buffer::{
     ALIGNMENT_MAX, ALIGNMENT_MIN, BUFFER_BYTES_MAX, BlockId, Buffer, BufferMut, BufferPool,
 };
-pub use builder::{AppendError, RecordBatchBuilder, SealError};
+pub use builder::{AppendError, PlainBatch, PlainBatchError, RecordBatchBuilder, SealError};
 pub use compression::{Compression, UnknownCompression};
 pub use crc::{PartSums, crc32c, crc32c_combine};
 pub use error::{BatchError, DecompressError, ProducedBatchError, RecordError, RecordField};

@@ -1,9 +1,9 @@
 //! What holds for any records and any bytes.
 
 use highwater_record::{
-    AppendError, BatchError, BatchLimits, Compression, Header, LeaderEpoch, Offset, RecordBatch,
-    RecordBatchBuilder, SplitBatches, body_crc, crc32c, set_log_append_time, set_max_timestamp,
-    stamp,
+    AppendError, BatchError, BatchLimits, Compression, Header, LeaderEpoch, Offset, PlainBatch,
+    PlainBatchError, RecordBatch, RecordBatchBuilder, SplitBatches, body_crc, crc32c,
+    set_log_append_time, set_max_timestamp, stamp,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -103,6 +103,32 @@ fn signed(mut batch: Bytes) -> Bytes {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_plain_batch_is_what_the_builder_seals_whatever_its_room_held(
+        records in records(),
+        times in 1..5_usize,
+        left_over in any::<u8>(),
+    ) {
+        let timestamp = records[0].timestamp;
+        // From the 65th record on an offset delta takes two bytes.
+        let given = std::iter::repeat_n(&records, times).flatten();
+        let given = given.map(|it| (it.key.as_deref(), it.value.as_deref()));
+        let mut builder = RecordBatchBuilder::new(Compression::None, 1 << 20);
+        for (key, value) in given.clone() {
+            builder.append(timestamp, key, value, &[])?;
+        }
+        let sealed = builder.seal()?;
+
+        let batch = PlainBatch::new(timestamp, given.clone(), sealed.len())?;
+        let mut bytes = vec![left_over; batch.size()];
+        batch.write(&mut bytes);
+        prop_assert_eq!(&bytes, &sealed);
+
+        let (bytes, limit) = (sealed.len(), sealed.len() - 1);
+        let refused = PlainBatch::new(timestamp, given, limit).err();
+        prop_assert_eq!(refused, Some(PlainBatchError::TooLarge { bytes, limit }));
+    }
 
     #[test]
     fn what_was_appended_comes_back(given in records(), compression in codecs()) {

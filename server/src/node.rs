@@ -16,8 +16,7 @@ use highwater_engine::{
 };
 use highwater_protocol::ErrorCode;
 use highwater_record::{
-    AppendError, BatchHeader, BatchLimits, Buffer, Compression, Offset, RecordBatch,
-    RecordBatchBuilder, SealError, TopicPartition,
+    BatchHeader, BatchLimits, BufferMut, Offset, PlainBatch, RecordBatch, TopicPartition,
 };
 use tokio::sync::oneshot;
 
@@ -141,6 +140,10 @@ impl NewRecord {
             value: Some(value.into()),
         }
     }
+
+    fn key_and_value(&self) -> (Option<&[u8]>, Option<&[u8]>) {
+        (self.key.as_deref(), self.value.as_deref())
+    }
 }
 
 impl Node {
@@ -194,7 +197,7 @@ impl Node {
         records: &[NewRecord],
     ) -> Result<Offset, NodeError> {
         let group = self.locate(partition).await?;
-        let batch = self.charged(build_batch(records, wall_ms())?)?;
+        let batch = build_batch(records, wall_ms(), |bytes| self.room(bytes))?;
         let produce = Produce {
             batches: vec![batch],
         };
@@ -300,16 +303,11 @@ impl Node {
         self.owner.failure()
     }
 
-    /// Moves a batch into the node's memory, on the terms of any client's: it leaves the log what that
-    /// needs to write it. The copy is the caller's, whose cache has the bytes, and not the shard's.
-    fn charged(&self, Batch { bytes, header }: Batch) -> Result<Batch, NodeError> {
+    /// Memory of the node for a batch, on the terms of any client's: it leaves the log what that needs to
+    /// write it.
+    fn room(&self, bytes: usize) -> Result<BufferMut, NodeError> {
         let busy = || NodeError::Busy("the memory budget is exhausted".to_owned());
-        let requests = &self.owner.common.requests;
-        let mut buffer = requests.try_get(bytes.len()).ok_or_else(busy)?;
-        buffer.extend_from_slice(&bytes);
-        buffer.sum_written();
-        let bytes = buffer.freeze();
-        Ok(Batch { bytes, header })
+        self.owner.common.requests.try_get(bytes).ok_or_else(busy)
     }
 
     async fn fetch(
@@ -501,21 +499,25 @@ fn wall_ms() -> i64 {
     })
 }
 
-/// One batch of records that are made `now`, in milliseconds since the Unix epoch.
-pub(crate) fn build_batch(records: &[NewRecord], now: i64) -> Result<Batch, NodeError> {
+/// One batch of records that are made `now`, in milliseconds since the Unix epoch, written into the `room`
+/// that is given for so many bytes. That and the sums are the caller's work, whose cache has the bytes, and
+/// not the shard's.
+pub(crate) fn build_batch(
+    records: &[NewRecord],
+    now: i64,
+    room: impl FnOnce(usize) -> Result<BufferMut, NodeError>,
+) -> Result<Batch, NodeError> {
     let wrong = |error: &dyn std::fmt::Display| NodeError::Records(error.to_string());
-    let mut builder = RecordBatchBuilder::new(Compression::None, BATCH_BYTES_MAX);
-    for record in records {
-        builder
-            .append(now, record.key.as_deref(), record.value.as_deref(), &[])
-            .map_err(|error: AppendError| wrong(&error))?;
-    }
-    let bytes = builder.seal().map_err(|error: SealError| wrong(&error))?;
+    let records = records.iter().map(NewRecord::key_and_value);
+    let batch = PlainBatch::new(now, records, BATCH_BYTES_MAX).map_err(|error| wrong(&error))?;
+    let size = batch.size();
+    let mut buffer = room(size)?;
+    batch.write(&mut buffer.spare_mut()[..size]);
+    buffer.advance(size);
+    buffer.sum_written();
+    let bytes = buffer.freeze();
     let header = BatchHeader::read(&bytes).map_err(|error| wrong(&error))?;
-    Ok(Batch {
-        bytes: Buffer::from(bytes),
-        header,
-    })
+    Ok(Batch { bytes, header })
 }
 
 pub(crate) fn records_of(fetched: &Fetched, from: Offset) -> Result<Vec<Record>, NodeError> {

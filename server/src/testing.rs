@@ -47,7 +47,7 @@ use std::time::Duration;
 
 use highwater_engine::testing::{Embedded, Fault, FaultKind, Lost, Plan, Violation};
 use highwater_engine::{Fetch, Fetched, GroupId, NodeId, Op, OpError, Outcome, Produce, ReadFrom};
-use highwater_record::{Offset, TopicName, TopicPartition};
+use highwater_record::{ALIGNMENT_MIN, BufferMut, Offset, TopicName, TopicPartition};
 
 use crate::node::{build_batch, records_of};
 use crate::{NewRecord, NodeError, Record};
@@ -162,7 +162,8 @@ impl SimCluster {
         partition: &TopicPartition,
         records: &[NewRecord],
     ) -> Result<Offset, NodeError> {
-        let batch = build_batch(records, self.world.wall_ms())?;
+        let room = |bytes| Ok(BufferMut::unpooled(bytes, ALIGNMENT_MIN));
+        let batch = build_batch(records, self.world.wall_ms(), room)?;
         let batches = vec![batch];
         match self.ask(node, partition, Op::Produce(Produce { batches }))? {
             Outcome::Produced { base_offset, .. } => {

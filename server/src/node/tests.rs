@@ -115,6 +115,28 @@ async fn appends_beyond_the_budget_are_refused_and_the_others_written() {
 }
 
 #[tokio::test]
+async fn what_cannot_be_one_batch_is_refused_and_the_largest_that_can_is_read_back() {
+    // A batch's header, and the numbers of one record without a key.
+    const VALUE_BYTES_MAX: usize = BATCH_BYTES_MAX - 61 - 11;
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    node.ensure_topic("flights", 1, &[]).await.unwrap();
+    let partition = TopicPartition::new("flights", 0).unwrap();
+    let record = |bytes| NewRecord {
+        key: None,
+        value: Some(vec![7; bytes]),
+    };
+    for records in [&[][..], &[record(VALUE_BYTES_MAX + 1)]] {
+        let refused = node.append(&partition, records).await;
+        assert!(matches!(refused, Err(NodeError::Records(_))), "{refused:?}");
+    }
+    let largest = [record(VALUE_BYTES_MAX)];
+    assert_eq!(node.append(&partition, &largest).await, Ok(Offset::ZERO));
+    let read = node.read(&partition, Offset::ZERO, 1).await.unwrap();
+    assert!(read.iter().map(|it| &it.value).eq([&largest[0].value]));
+}
+
+#[tokio::test]
 async fn a_topic_that_is_made_anew_is_not_taken_for_the_old_one() {
     let cluster = Cluster::start(1, &[]);
     let node = &cluster.nodes[0];

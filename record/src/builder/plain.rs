@@ -7,7 +7,7 @@ use crate::varint::write_varlong;
 /// Keys and values of one moment as a batch: uncompressed, without headers, of no producer.
 ///
 /// Its bytes are those that a [`RecordBatchBuilder`](crate::RecordBatchBuilder) would seal. But their number is
-/// known before the first is written, so they go into the caller's memory without a copy.
+/// known before the first is written, so they are written into the caller's memory, not copied there.
 ///
 /// ```
 /// use highwater_record::{BatchLimits, PlainBatch, RecordBatch};
@@ -81,7 +81,7 @@ where
     ///
     /// # Panics
     ///
-    /// If `bytes` is not of its [`size`](PlainBatch::size), or the records are not those that were measured.
+    /// If `bytes` is not of its [`size`](PlainBatch::size), or the iterator's clone gave records of another size.
     pub fn write(self, bytes: &mut [u8]) {
         assert_eq!(bytes.len(), self.size, "a batch fills its room");
         let mut out = Cursor {

@@ -1,6 +1,6 @@
 //! The memory that clients' requests lie in, and how their readers keep from waiting for one another.
 //!
-//! No memory is taken on the word of a length: a large frame is read into *parts*, each a multiple of
+//! No memory is taken on the word of a length: a large frame is read into *parts*, each larger than
 //! the one before, until one holds all of it. So a reader holds memory while it waits for more, and
 //! some hundreds that begin together would hold all there is, with no frame complete.
 //!
@@ -17,9 +17,8 @@ use crate::memory::{NeverFits, reserve, retry, try_reserve};
 /// many clients as one address may have take a quarter of the usual budget with it, not all.
 pub(super) const FIRST_BYTES: usize = 16 << 10;
 
-/// How much memory is taken for the rest, as a multiple of what has come: a sender of nothing but
-/// lengths must not take the memory of those who send. What has come is copied then, once for
-/// frames up to 256 KiB, twice up to 4 MiB and three times above.
+/// How much memory is taken for the rest at most, as a multiple of what has come: a sender of nothing but
+/// lengths must not take the memory of those who send.
 const GROWTH: usize = 16;
 
 /// What part of the memory clients' frames leave to others: the log's writes, and peers, without
@@ -82,7 +81,7 @@ impl RequestMemory {
         waits: &Counter,
     ) -> Result<Room, NeverFits> {
         let first = FIRST_BYTES.max(self.pool.alignment());
-        let bytes = length.min(full.map_or(first, |full| full.bytes * GROWTH));
+        let bytes = full.map_or(length.min(first), |full| part_after(full.bytes, length));
         let held = full.and_then(|full| full.share.as_ref());
         let held = held.map_or(0, Charge::bytes);
         let share = match bytes < length {
@@ -100,10 +99,44 @@ impl RequestMemory {
     /// The share of a part of `bytes`, if there is room for the later parts and the whole frame too. A
     /// frame that needs more than there can be waits until nobody holds any but its own reader, `held`.
     fn try_share(&self, bytes: usize, length: usize, held: usize) -> Option<Charge> {
-        let parts = std::iter::successors(Some(bytes), |part| part.checked_mul(GROWTH));
+        let parts = std::iter::successors(Some(bytes), |&part| Some(part_after(part, length)));
         let need = parts.take_while(|&part| part < length).sum::<usize>() + length;
         let need = need.min(self.parts.limit() - held);
         let _later = self.parts.charge(need.saturating_sub(bytes)).ok()?;
         self.parts.charge(need.min(bytes)).ok()
+    }
+}
+
+/// How much of a frame of `length` bytes its next part holds, after one of `bytes`.
+///
+/// Each part is copied into the next, so they are counted back from the whole: all behind the first are less
+/// than a seventh of it together. Counted up from the first, the last one could be nearly the whole frame. They
+/// are powers of two, for which the pool takes no more than the banker counts.
+fn part_after(bytes: usize, length: usize) -> usize {
+    let mut part = length.next_power_of_two();
+    while part / GROWTH > bytes {
+        part /= GROWTH;
+    }
+    part.min(length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_grow_by_what_has_come_and_little_of_a_frame_is_copied() {
+        let edges = [FIRST_BYTES, 256 << 10, 1 << 20, 4 << 20, 64 << 20, 1 << 31];
+        for length in edges.into_iter().flat_map(|edge| edge - 17..edge + 17) {
+            let (mut part, mut copied) = (FIRST_BYTES, 0);
+            while part < length {
+                let next = part_after(part, length);
+                assert!(part < next && next <= part * GROWTH, "{part}, {next}");
+                (part, copied) = (next, copied + part);
+                assert!(part == length || (part < length && part.is_power_of_two()));
+            }
+            let most = FIRST_BYTES + length / 7;
+            assert!(copied <= most, "{copied} bytes of {length}");
+        }
     }
 }

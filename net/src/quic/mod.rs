@@ -42,6 +42,12 @@ const LOOPBACK_SEARCH_STEP_MIN: u16 =
 /// When to search again. It costs nothing where the largest was found; else it may have been lost
 /// since a busy machine had no room for it.
 const LOOPBACK_SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+const NETWORK_SEARCH_INTERVAL: Duration = Duration::from_secs(60);
+
+/// When to search again after losses that look like a path that has shrunk (RFC 8899, section 4.3). Those of a
+/// full socket do, and until then datagrams are as small as they were at first: by default for a minute.
+/// Where the path has shrunk, the search finds by how much.
+const BLACK_HOLE_COOLDOWN: Duration = Duration::from_millis(100);
 
 /// What every path carries (RFC 9000, section 14), and each connection begins with.
 const INITIAL_DATAGRAM_BYTES: u16 = 1_200;
@@ -169,7 +175,10 @@ impl Shape {
     pub(crate) fn over(&self, path: Path) -> Arc<TransportConfig> {
         let datagram_bytes_max = path.datagram_bytes_max();
         let mut discovery = MtuDiscoveryConfig::default();
-        discovery.upper_bound(datagram_bytes_max);
+        discovery
+            .upper_bound(datagram_bytes_max)
+            .interval(NETWORK_SEARCH_INTERVAL)
+            .black_hole_cooldown(BLACK_HOLE_COOLDOWN);
         if path == Path::Loopback {
             discovery
                 .minimum_change(LOOPBACK_SEARCH_STEP_MIN)

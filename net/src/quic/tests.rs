@@ -1,4 +1,6 @@
 use std::net::Ipv4Addr;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quinn_proto::ConnectionError;
@@ -54,7 +56,13 @@ impl Pair {
     pub(super) fn begin(
         &self,
     ) -> impl Future<Output = Result<Connection, ConnectionError>> + use<> {
-        let to = self.server.local_addr();
+        self.begin_to(self.server.local_addr())
+    }
+
+    fn begin_to(
+        &self,
+        to: SocketAddr,
+    ) -> impl Future<Output = Result<Connection, ConnectionError>> + use<> {
         let connecting = self
             .client
             .connect(self.connecting.clone(), to, "localhost");
@@ -63,7 +71,39 @@ impl Pair {
 
     /// A connection, as the server and as the client have it.
     async fn connect(&self) -> (Connection, Connection) {
-        let connecting = self.begin();
+        self.connect_to(self.server.local_addr()).await
+    }
+
+    /// The same through a relay, which asks for each datagram whether one of its length `arrives`.
+    async fn connect_through(
+        &self,
+        mut arrives: impl FnMut(usize) -> bool + Send + 'static,
+    ) -> (Connection, Connection) {
+        let server_at = self.server.local_addr();
+        let relay = tokio::net::UdpSocket::bind(HERE).await.unwrap();
+        let relay_at = relay.local_addr().unwrap();
+        tokio::spawn(async move {
+            let mut datagram = vec![0; DATAGRAM_BYTES_MAX.into()];
+            let mut client_at = None;
+            loop {
+                let (len, from) = relay.recv_from(&mut datagram).await.unwrap();
+                let to = match from == server_at {
+                    true => client_at.expect("a client speaks first"),
+                    false => {
+                        client_at = Some(from);
+                        server_at
+                    }
+                };
+                if arrives(len) {
+                    relay.send_to(&datagram[..len], to).await.unwrap();
+                }
+            }
+        });
+        self.connect_to(relay_at).await
+    }
+
+    async fn connect_to(&self, to: SocketAddr) -> (Connection, Connection) {
+        let connecting = self.begin_to(to);
         let accept = async {
             let incoming = self.server.accept().await.unwrap();
             incoming.accept(self.accepting.clone()).await.unwrap()
@@ -139,37 +179,47 @@ async fn loopbacks_largest_datagram_is_tried_first() {
 #[tokio::test]
 async fn half_of_loopbacks_largest_datagram_is_tried_next() {
     let pair = Pair::new(Path::Loopback);
-    let server_at = pair.server.local_addr();
-    let relay = tokio::net::UdpSocket::bind(HERE).await.unwrap();
-    let relay_at = relay.local_addr().unwrap();
-    tokio::spawn(async move {
-        let mut datagram = vec![0; DATAGRAM_BYTES_MAX.into()];
-        let mut client_at = None;
-        loop {
-            let (len, from) = relay.recv_from(&mut datagram).await.unwrap();
-            let to = match from == server_at {
-                true => client_at.expect("a client speaks first"),
-                false => {
-                    client_at = Some(from);
-                    server_at
-                }
-            };
-            if len < usize::from(LOOPBACK_DATAGRAM_BYTES_MAX) {
-                relay.send_to(&datagram[..len], to).await.unwrap();
-            }
-        }
-    });
-    let connecting = pair
-        .client
-        .connect(pair.connecting.clone(), relay_at, "localhost")
-        .unwrap();
-    let accepting = async {
-        let incoming = pair.server.accept().await.unwrap();
-        incoming.accept(pair.accepting.clone()).await.unwrap()
-    };
-    let (_server, client) = tokio::join!(accepting, connecting);
-    let client = client.unwrap();
+    let arrives = |len| len < usize::from(LOOPBACK_DATAGRAM_BYTES_MAX);
+    let (_server, client) = pair.connect_through(arrives).await;
     has_datagrams_of(&client, LOOPBACK_DATAGRAM_BYTES_MAX / 2).await;
+}
+
+/// A socket that is full drops large datagrams and has room for small ones, as a path does that has shrunk.
+#[tokio::test]
+async fn large_datagrams_are_tried_again_when_losses_have_looked_like_a_black_hole() {
+    let ethernet = Datagrams::default().path_to(Ipv4Addr::new(10, 0, 0, 1).into());
+    for path in [Path::Loopback, ethernet] {
+        let pair = Pair::new(path);
+        let is_full = Arc::new(AtomicBool::new(false));
+        let full = is_full.clone();
+        let arrives = move |len| len <= INITIAL_DATAGRAM_BYTES.into() || !full.load(Relaxed);
+        let (server, client) = pair.connect_through(arrives).await;
+        has_datagrams_of(&client, path.datagram_bytes_max()).await;
+        let send = async {
+            let (mut send, _receive) = client.open_bi().await.unwrap();
+            loop {
+                let mut chunks = [message(1 << 20)];
+                send.write_all_chunks(&mut chunks).await.unwrap();
+            }
+        };
+        let receive = async {
+            let (_send, mut receive) = server.accept_bi().await.unwrap();
+            tokio::io::copy(&mut receive, &mut tokio::io::sink()).await
+        };
+        let recover = async {
+            is_full.store(true, Relaxed);
+            while client.with(|entry| entry.quic.stats().path.black_holes_detected) == 0 {
+                tokio::task::yield_now().await;
+            }
+            is_full.store(false, Relaxed);
+            has_datagrams_of(&client, INITIAL_DATAGRAM_BYTES + 1).await;
+        };
+        tokio::select! {
+            recovered = timeout(PATIENCE, recover) => recovered.unwrap(),
+            ended = receive => panic!("{ended:?}"),
+            () = send => {}
+        }
+    }
 }
 
 #[tokio::test]

@@ -3,12 +3,13 @@
 //!
 //! `cargo bench -p highwater-record`
 
+use std::collections::VecDeque;
 use std::hint::black_box;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_main};
 use highwater_record::{
-    BATCH_PREFIX_BYTES, BatchHeader, BatchLimits, Budget, BufferPool, Compression, RecordBatch,
-    RecordBatchBuilder, body_crc, crc32c, crc32c_combine,
+    BATCH_PREFIX_BYTES, BatchHeader, BatchLimits, Budget, BufferMut, BufferPool, Compression,
+    RecordBatch, RecordBatchBuilder, body_crc, crc32c, crc32c_combine,
 };
 
 /// Values that compress about as well as lines of text do.
@@ -119,6 +120,40 @@ fn building(criterion: &mut Criterion) {
     group.finish();
 }
 
+/// As a node has it: each frame of a MiB lies where the caches have long forgotten.
+fn cold(criterion: &mut Criterion) {
+    const FRAMES: usize = 256;
+    const PACKETS: usize = 16;
+    let packet = vec![7; 65_000];
+    let pool = BufferPool::new(Budget::new(FRAMES << 20), 4096);
+    let fill = |extend: fn(&mut BufferMut, &[u8])| {
+        let mut frame = pool.get(1 << 20).expect("the budget has room");
+        for _ in 0..PACKETS {
+            extend(&mut frame, &packet);
+        }
+        frame.freeze()
+    };
+    let mut frames: VecDeque<_> = (0..FRAMES)
+        .map(|_| fill(BufferMut::extend_summed))
+        .collect();
+    let mut group = criterion.benchmark_group("cold");
+    group.throughput(throughput(PACKETS * packet.len()));
+    let mut gather = |name, extend| {
+        group.bench_function(name, |bencher| {
+            bencher.iter(|| {
+                frames.pop_front();
+                frames.push_back(fill(extend));
+            });
+        });
+    };
+    gather("extend_summed", BufferMut::extend_summed);
+    gather("extend_then_sum", |frame, packet| {
+        frame.extend_from_slice(packet);
+        frame.sum_written();
+    });
+    group.finish();
+}
+
 fn buffers(criterion: &mut Criterion) {
     let pool = BufferPool::new(Budget::new(64 << 20), 4096);
     let body = vec![7; 1 << 20];
@@ -140,9 +175,9 @@ fn buffers(criterion: &mut Criterion) {
 
 /// In a module of their own, since the macro makes them public without a description.
 mod groups {
-    use super::{buffers, building, checksums, parsing};
+    use super::{buffers, building, checksums, cold, parsing};
 
-    criterion::criterion_group!(benches, checksums, parsing, building, buffers);
+    criterion::criterion_group!(benches, checksums, parsing, building, buffers, cold);
 }
 
 criterion_main!(groups::benches);

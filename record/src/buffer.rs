@@ -22,12 +22,13 @@
 //!   byte: then each stretch has its own last one.
 #![expect(
     unsafe_code,
-    reason = "bytes of one allocation are shared and written at once, at disjoint ranges, and \
-              aligned memory needs the allocator's interface"
+    reason = "bytes of one allocation are shared and written at once, at disjoint ranges; \
+              aligned memory needs the allocator's interface, and cold memory the processor's"
 )]
 
 mod apart;
 mod block;
+mod caches;
 
 use std::fmt;
 use std::ops::{Bound, Deref, Range, RangeBounds};
@@ -42,6 +43,7 @@ use crate::frozen::Frozen;
 use crate::region::Region;
 use apart::Apart;
 use block::{Allocation, Block};
+pub(crate) use caches::prefetch;
 
 /// The smallest alignment of pooled memory, in bytes: a page, and a block of most disks.
 pub const ALIGNMENT_MIN: usize = 4096;
@@ -52,6 +54,10 @@ pub const ALIGNMENT_MAX: usize = 1 << 20;
 /// The largest single buffer, in bytes; whoever asks for more is refused as if the budget
 /// were exhausted.
 pub const BUFFER_BYTES_MAX: usize = 1 << 30;
+
+/// From which capacity on a buffer is not kept in the processor's caches while it is filled, in bytes. A
+/// smaller one is full at once, and read right after.
+const COLD_BYTES_MIN: usize = 128 << 10;
 
 /// Aligned memory by size classes, reused when its last handle is dropped.
 ///
@@ -295,6 +301,40 @@ impl BufferMut {
         self.end += bytes.len();
     }
 
+    /// Appends `bytes` that nobody but a disk reads soon. They go past the processor's caches, if it has
+    /// AVX-512, which takes half of the time where the buffer lies in none of them.
+    ///
+    /// # Panics
+    ///
+    /// If they do not fit.
+    pub fn extend_past_caches(&mut self, bytes: &[u8]) {
+        caches::copy_past(&mut self.spare_mut()[..bytes.len()], bytes);
+        self.end += bytes.len();
+    }
+
+    /// Appends `bytes` and [sums](BufferMut::sum_written) them. Of a large buffer, whole pieces are summed
+    /// where they come from, and go [past the caches](BufferMut::extend_past_caches).
+    ///
+    /// # Panics
+    ///
+    /// If they do not fit.
+    pub fn extend_summed(&mut self, bytes: &[u8]) {
+        if self.origin != 0 || self.capacity() < COLD_BYTES_MIN {
+            self.extend_from_slice(bytes);
+            return self.sum_written();
+        }
+        let open = self.end.next_multiple_of(PIECE_BYTES) - self.end;
+        let (head, rest) = bytes.split_at(open.min(bytes.len()));
+        self.extend_from_slice(head);
+        self.sum_written();
+        let (pieces, tail) = rest.as_chunks::<PIECE_BYTES>();
+        for piece in pieces {
+            self.extend_past_caches(piece);
+            self.push_sum(crc32c(piece));
+        }
+        self.extend_from_slice(tail);
+    }
+
     /// Sums what was written since the last time, as far as it fills whole pieces, for
     /// [`Buffer::crc32c`]: right behind the write it costs a fraction of what reading the memory
     /// again does. What is summed is frozen. Behind a headroom nothing is.
@@ -308,9 +348,15 @@ impl BufferMut {
             if piece.end > self.end {
                 return;
             }
-            self.sums.push(Some(crc32c(self.read(piece.clone()))));
-            self.frozen.insert(piece);
+            self.push_sum(crc32c(self.read(piece)));
         }
+    }
+
+    /// Notes the sum of the first piece that has none, and freezes it.
+    fn push_sum(&mut self, sum: u32) {
+        let start = self.sums.len() * PIECE_BYTES;
+        self.sums.push(Some(sum));
+        self.frozen.insert(start..start + PIECE_BYTES);
     }
 
     /// Takes over what the first bytes of another are, and their sums, in the place of its own.

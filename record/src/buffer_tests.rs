@@ -286,6 +286,29 @@ fn what_is_summed_while_it_is_written_sums_as_if_it_were_read() {
 }
 
 #[test]
+fn what_is_summed_where_it_comes_from_is_there_and_has_the_same_sums() {
+    let mut rng = fastrand::Rng::with_seed(5);
+    for capacity in [COLD_BYTES_MIN / 2, COLD_BYTES_MIN, 3 * COLD_BYTES_MIN + 777] {
+        let bytes = noise(capacity);
+        let mut expected = BufferMut::unpooled(capacity, 4096);
+        expected.extend_from_slice(&bytes);
+        expected.sum_written();
+        for longest in [1_452, 65_000, capacity] {
+            let mut writer = BufferMut::unpooled(capacity, 4096);
+            // Written before, and not summed yet.
+            writer.extend_from_slice(&bytes[..rng.usize(..2 * PIECE_BYTES)]);
+            while writer.len() < capacity {
+                let rest = &bytes[writer.len()..];
+                writer.extend_summed(&rest[..rng.usize(..=longest).min(rest.len())]);
+            }
+            assert!(writer.as_slice() == bytes, "{capacity}, {longest}");
+            assert_eq!(writer.sums, expected.sums, "{capacity}, {longest}");
+            assert_eq!(writer.frozen.ranges, expected.frozen.ranges);
+        }
+    }
+}
+
+#[test]
 fn parts_sum_as_if_they_were_read() {
     let bytes = noise(9 * PIECE_BYTES + 777);
     let mut writer = BufferMut::unpooled(bytes.len(), 4096);
@@ -330,10 +353,9 @@ fn sums_go_with_the_bytes_into_a_larger_buffer() {
 
 #[test]
 fn what_stands_behind_a_headroom_is_read_to_be_summed() {
-    let bytes = noise(2 * PIECE_BYTES);
+    let bytes = noise(COLD_BYTES_MIN);
     let mut writer = BufferMut::unpooled(64 + bytes.len(), 4096).with_headroom(64);
-    writer.extend_from_slice(&bytes);
-    writer.sum_written();
+    writer.extend_summed(&bytes);
     writer.prepend(b"front");
     let buffer = writer.freeze();
     assert_eq!(buffer.slice(5..).crc32c(), crc32c(&bytes));

@@ -1,8 +1,15 @@
 //! Single records and the way through a row of them.
 
+use crate::buffer::prefetch;
 use crate::error::{BatchError, RecordError, RecordField};
 use crate::header::{BatchHeader, TimestampType};
 use crate::varint::{take_varint, take_varlong};
+
+/// From which size on the processor does not fetch the next records by itself, in bytes.
+const FAR_APART_BYTES: usize = 256;
+
+/// How many records are checked in the time that main memory takes to answer.
+const RECORDS_AHEAD: usize = 8;
 
 /// A header of a record: user's metadata. Keys may repeat, and the order is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -158,6 +165,7 @@ impl<'a> RecordIter<'a> {
     pub(crate) fn max_timestamp(mut self) -> Result<Option<i64>, BatchError> {
         let mut latest = None;
         loop {
+            let left = self.rest.len();
             let timestamp = match self.take_plain() {
                 Some(record) => record.timestamp,
                 None => match self.advance()? {
@@ -166,6 +174,16 @@ impl<'a> RecordIter<'a> {
                 },
             };
             latest = latest.max(Some(timestamp));
+            self.look_ahead(left - self.rest.len());
+        }
+    }
+
+    /// Only a record says where the next one begins, so a walk over values that it does not read waits for
+    /// memory at each. This asks for where one of the next begins if they are as long as the last.
+    #[inline]
+    fn look_ahead(&self, record_bytes: usize) {
+        if record_bytes >= FAR_APART_BYTES {
+            prefetch(self.rest, record_bytes.saturating_mul(RECORDS_AHEAD));
         }
     }
 

@@ -75,8 +75,7 @@ impl Gather {
                 return Ok(false);
             };
             let piece = chunk.split_to(chunk.len().min(length - buffer.len()));
-            buffer.extend_from_slice(&piece);
-            buffer.sum_written();
+            buffer.extend_summed(&piece);
         }
         Ok(true)
     }

@@ -9,8 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_engine::kafka::REQUESTS_IN_FLIGHT_MAX;
 use highwater_engine::{ConnId, Input};
-use highwater_net::kafka::{ChunkWrite, FrameReader, ReadLimits, RequestMemory};
-use tokio::io::AsyncRead;
+use highwater_net::kafka::{BufferRead, ChunkWrite, FrameReader, ReadLimits, RequestMemory};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
@@ -98,7 +97,7 @@ pub(crate) async fn serve<R, W>(
     (read, write): (R, W),
     from: SocketAddr,
 ) where
-    R: AsyncRead + Unpin,
+    R: BufferRead,
     W: ChunkWrite,
 {
     let conn = clients.number();
@@ -116,7 +115,7 @@ pub(crate) async fn serve<R, W>(
     host.push(Input::ConnClosed { conn });
 }
 
-async fn read_requests<R: AsyncRead + Unpin>(
+async fn read_requests<R: BufferRead>(
     host: &impl Host,
     conn: ConnId,
     mut reader: FrameReader<R>,

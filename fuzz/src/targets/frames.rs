@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use highwater_net::kafka::{FrameReader, ReadError, ReadLimits, RequestMemory};
+use highwater_net::kafka::{BufferRead, FrameReader, ReadError, ReadLimits, RequestMemory};
 use highwater_protocol::{FrameError, split_frame};
 use highwater_record::{Budget, BufferPool};
 use tokio::io::{AsyncRead, ReadBuf};
@@ -48,6 +48,8 @@ impl AsyncRead for Pieces<'_> {
         Poll::Ready(Ok(()))
     }
 }
+
+impl BufferRead for Pieces<'_> {}
 
 /// The first byte decides how the others are cut. They are read as the same frames as if they had
 /// come at once.

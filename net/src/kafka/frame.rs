@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use highwater_record::{Buffer, BufferMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::tcp::{OwnedWriteHalf, WriteHalf};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf, WriteHalf};
 use tokio::time::timeout;
 
 use super::memory::{RequestMemory, Room};
@@ -67,6 +67,31 @@ pub enum ReadError {
     Io(#[from] io::Error),
 }
 
+/// A stream that frames are read off.
+pub trait BufferRead: AsyncRead + Unpin + Send {
+    /// Appends the next bytes to `buffer`, [summed](BufferMut::sum_written), and says how many: at most
+    /// `bytes_max`, which is more than 0 and fits, and none at the end of the stream.
+    ///
+    /// Its errors are those of the stream.
+    fn read_summed(
+        &mut self,
+        buffer: &mut BufferMut,
+        bytes_max: usize,
+    ) -> impl Future<Output = io::Result<usize>> + Send {
+        async move {
+            let room = &mut buffer.spare_mut()[..bytes_max.min(READ_BYTES)];
+            let read = self.read(room).await?;
+            buffer.advance(read);
+            buffer.sum_written();
+            Ok(read)
+        }
+    }
+}
+
+impl BufferRead for OwnedReadHalf {}
+
+impl BufferRead for &[u8] {}
+
 /// Reads frames off a stream.
 #[derive(Debug)]
 pub struct FrameReader<R> {
@@ -76,7 +101,7 @@ pub struct FrameReader<R> {
     memory_waits: Counter,
 }
 
-impl<R: AsyncRead + Unpin> FrameReader<R> {
+impl<R: BufferRead> FrameReader<R> {
     /// A reader whose frames lie in `memory`.
     pub fn new(stream: R, memory: RequestMemory, limits: ReadLimits) -> Self {
         Self {
@@ -154,13 +179,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         length: usize,
     ) -> Result<BufferMut, ReadError> {
         while buffer.len() < length {
-            let missing = (length - buffer.len()).min(READ_BYTES);
-            let read = self.stream.read(&mut buffer.spare_mut()[..missing]).await?;
-            if read == 0 {
+            let missing = length - buffer.len();
+            if self.stream.read_summed(&mut buffer, missing).await? == 0 {
                 return Err(ReadError::Truncated);
             }
-            buffer.advance(read);
-            buffer.sum_written();
         }
         Ok(buffer)
     }
@@ -288,11 +310,13 @@ impl Unsent {
 mod tests {
     use futures_util::future::join_all;
     use highwater_record::{Budget, BufferPool};
-    use tokio::io::duplex;
+    use tokio::io::{DuplexStream, duplex};
 
     use super::super::memory::{FIRST_BYTES, OTHERS_DIVISOR};
     use super::*;
     use crate::memory::reserve;
+
+    impl BufferRead for DuplexStream {}
 
     const LIMITS: ReadLimits = ReadLimits {
         frame_bytes_max: 64,

@@ -14,7 +14,7 @@ mod unacknowledged;
 
 pub use admission::{Admission, AdmissionLimits, Permit, Refused};
 pub use frame::{
-    ChunkWrite, FrameReader, LENGTH_BYTES, ReadError, ReadLimits, Unsent, write_chunks,
+    BufferRead, ChunkWrite, FrameReader, LENGTH_BYTES, ReadError, ReadLimits, Unsent, write_chunks,
 };
 pub use memory::RequestMemory;
 pub use quic::{

@@ -13,13 +13,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use highwater_record::BufferMut;
 use quinn_proto::{ConnectError, ConnectionError, ServerConfig, VarInt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::admission::{Admission, Permit};
-use super::frame::ChunkWrite;
+use super::frame::{BufferRead, ChunkWrite};
 use super::guest::{Guest, Meter, RECEIVE_WINDOW, WIDE_WINDOWS, WideWindows};
 use super::unacknowledged::Marker;
 use crate::quic::{
@@ -469,6 +470,17 @@ impl QuicStream {
     }
 }
 
+impl QuicReader {
+    /// So many bytes were read: who sends much gets a wider window.
+    fn count(&mut self, bytes: usize) {
+        if let Some(place) = &self.place
+            && let Some(window) = self.meter.count(bytes, &place.connection)
+        {
+            self.stream.set_receive_window(window);
+        }
+    }
+}
+
 impl AsyncRead for QuicReader {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -477,14 +489,17 @@ impl AsyncRead for QuicReader {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        let bytes = buffer.filled().len() - before;
-        let this = &mut *self;
-        if let Some(place) = &this.place
-            && let Some(window) = this.meter.count(bytes, &place.connection)
-        {
-            this.stream.set_receive_window(window);
-        }
+        self.count(buffer.filled().len() - before);
         read
+    }
+}
+
+/// Sums packets where they were decrypted, not their copy.
+impl BufferRead for QuicReader {
+    async fn read_summed(&mut self, buffer: &mut BufferMut, bytes_max: usize) -> io::Result<usize> {
+        let read = self.stream.read_summed(buffer, bytes_max).await?;
+        self.count(read);
+        Ok(read)
     }
 }
 

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use highwater_record::BufferMut;
 use quinn_proto::{ConnectionError, FinishError, StreamId, VarInt, Written};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -202,6 +203,25 @@ impl RecvStream {
         })
         .await?;
         Ok(Some(filled).filter(|filled| *filled > 0))
+    }
+
+    /// Appends what has come to `buffer`, summed, and says how much: at least a byte and at most
+    /// `bytes_max`; none at the stream's end.
+    pub(crate) async fn read_summed(
+        &mut self,
+        buffer: &mut BufferMut,
+        bytes_max: usize,
+    ) -> Result<usize, ReadError> {
+        let mut read = 0;
+        poll_fn(|cx| {
+            self.poll_take(cx, bytes_max, |piece| {
+                buffer.extend_summed(&piece);
+                read += piece.len();
+                bytes_max - read
+            })
+        })
+        .await?;
+        Ok(read)
     }
 
     /// What may come before it was read, in bytes, on all streams of the connection.

@@ -114,7 +114,7 @@ impl WrittenSums {
         let mut rest = &frame.body[..];
         while !rest.is_empty() {
             let (now, later) = rest.split_at(rest.len().min(BLOCK - self.filled));
-            buffer.extend_from_slice(now);
+            buffer.extend_past_caches(now);
             self.add(sums.take(now.len()), now.len());
             rest = later;
         }

@@ -301,8 +301,8 @@ impl BufferMut {
         self.end += bytes.len();
     }
 
-    /// Appends `bytes` that nobody but a disk reads soon. They go past the processor's caches, if it has
-    /// AVX-512, which takes half of the time where the buffer lies in none of them.
+    /// Appends `bytes` past the processor's caches, if it has AVX-512. That is faster where the buffer lies in
+    /// none of them; whoever reads the bytes next has them from main memory.
     ///
     /// # Panics
     ///
@@ -312,8 +312,8 @@ impl BufferMut {
         self.end += bytes.len();
     }
 
-    /// Appends `bytes` and [sums](BufferMut::sum_written) them. Of a large buffer, whole pieces are summed
-    /// where they come from, and go [past the caches](BufferMut::extend_past_caches).
+    /// Appends `bytes` and [sums](BufferMut::sum_written) them. Of a large buffer, the pieces of 16 KiB that
+    /// `bytes` hold whole are summed there, and go [past the caches](BufferMut::extend_past_caches).
     ///
     /// # Panics
     ///

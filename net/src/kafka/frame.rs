@@ -70,9 +70,9 @@ pub enum ReadError {
 /// A stream that frames are read off.
 pub trait BufferRead: AsyncRead + Unpin + Send {
     /// Appends the next bytes to `buffer`, [summed](BufferMut::sum_written), and says how many: at most
-    /// `bytes_max`, which is more than 0 and fits, and none at the end of the stream.
+    /// `bytes_max`, which must be more than 0, and none at the end of the stream.
     ///
-    /// Its errors are those of the stream.
+    /// Its errors are those of the stream. It may panic if `buffer` has no room for `bytes_max`.
     fn read_summed(
         &mut self,
         buffer: &mut BufferMut,

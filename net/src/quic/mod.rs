@@ -42,6 +42,8 @@ const LOOPBACK_SEARCH_STEP_MIN: u16 =
 /// When to search again. It costs nothing where the largest was found; else it may have been lost
 /// since a busy machine had no room for it.
 const LOOPBACK_SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The same on networks, where the default is ten minutes: a search right behind losses may end too low.
 const NETWORK_SEARCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// When to search again after losses that look like a path that has shrunk (RFC 8899, section 4.3). Those of a

@@ -2,7 +2,7 @@
 //!
 //! The pool is far larger than these, so a large buffer lies in main memory when it is taken, and again
 //! when its last byte has come. Nothing here changes what is read or written, only how long that takes
-//! (`docs/performance.md`, "Memory that is cold"). It is done where it was measured, on x86-64.
+//! (`docs/performance.md`, "Memory that is cold"). It is done on x86-64, and measured on Zen 4 alone.
 
 /// Asks for the line that `bytes[at]` lies in, if there is such a byte, and does not wait for it.
 #[inline]
@@ -15,7 +15,8 @@ pub(crate) fn prefetch(bytes: &[u8], at: usize) {
 /// Copies `from` over what `to` holds, without fetching that first where the processor can.
 ///
 /// An ordinary store reads the line that it falls into, which is half of what a copy into cold memory
-/// costs. These do not, and leave the line in no cache: they are for bytes that nobody reads soon.
+/// costs. These do not, and leave the line in no cache: they are for bytes that would have left it
+/// before they are read.
 ///
 /// # Panics
 ///

@@ -3,7 +3,7 @@
 
 use crate::common::{GROUP, Node, Recover, config, format, open_disk, open_with, small_files};
 use highwater_log::storage::{MemoryDisk, MemoryStorage, Storage};
-use highwater_log::{Inspector, Item, Place, SEGMENT_BYTES_MIN};
+use highwater_log::{GroupConfig, Inspector, Item, Place, SEGMENT_BYTES_MIN};
 
 /// The files that have footers, and what is in them.
 fn sealed(disk: &MemoryDisk) -> Vec<(String, Vec<u8>)> {
@@ -105,5 +105,44 @@ fn a_file_whose_end_was_cut_is_sealed_as_if_it_had_been_read() {
             node.settle();
         }
         check(node, &disk, &format!("round {round}"));
+    }
+}
+
+/// The length of a first file of `segment_bytes` once it is sealed, which an entry of `bytes` has filled as far as
+/// it goes, and how many operations the seal took.
+fn sealed_with(segment_bytes: u64, bytes: usize) -> (u64, u64) {
+    let disk = MemoryDisk::new();
+    let mut node = node_on(&disk);
+    let config = GroupConfig {
+        segment_bytes,
+        ..GroupConfig::default()
+    };
+    node.store.configure_group(GROUP, config).unwrap();
+    node.append_sized(GROUP, 1, bytes);
+    node.append_sized(GROUP, 1, bytes);
+    node.settle();
+    let before = node.store.storage().counters().submitted;
+    node.commit_and_seal(GROUP);
+    let operations = node.store.storage().counters().submitted - before;
+    drop(node);
+    assert_eq!(open_disk(&disk).1.alarms, []);
+    let mut inspector = Inspector::open(MemoryStorage::new(&disk)).unwrap();
+    assert_eq!(inspector.verify(GROUP).unwrap().alarms, []);
+    let [(_, file)] = &sealed(&disk)[..] else {
+        panic!("one file was full");
+    };
+    (file.len() as u64, operations)
+}
+
+#[test]
+fn a_file_with_little_room_left_keeps_its_length_and_others_are_trimmed() {
+    const KIB: usize = 1 << 10;
+    let (len, untrimmed) = sealed_with(64 << 10, 54 * KIB);
+    assert_eq!(len, 64 << 10);
+    assert_eq!(sealed_with(1 << 20, 970 * KIB), (1 << 20, untrimmed));
+    for (segment_bytes, bytes) in [(64 << 10, 40 * KIB), (1 << 20, 940 * KIB)] {
+        let (len, operations) = sealed_with(segment_bytes, bytes);
+        assert!(len < (bytes + 16 * KIB) as u64, "{len} for {bytes}");
+        assert_eq!(operations, untrimmed + 1);
     }
 }

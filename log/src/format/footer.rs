@@ -97,6 +97,9 @@ pub struct Footer {
     pub blocks: Vec<u32>,
     /// The owner's state, if it gave one.
     pub snapshot: Option<Snapshot>,
+    /// How long it is on disk at least, in bytes: zeros before the trailer make up for what is missing.
+    /// Of one that was read, how long it was.
+    pub len_min: usize,
 }
 
 impl Footer {
@@ -168,7 +171,7 @@ impl Footer {
             + self.blocks.len() * 4
             + state
             + TRAILER_LEN;
-        len.next_multiple_of(align)
+        len.max(self.len_min).next_multiple_of(align)
     }
 
     /// Reads a footer, from its first byte to the end of its trailer.
@@ -241,6 +244,7 @@ impl Footer {
             ranges: take_ranges(&mut reader, ranges)?,
             blocks: take_blocks(&mut reader, blocks)?,
             snapshot: take_snapshot(&mut reader, state, snapshot_at)?,
+            len_min: body.len() + TRAILER_LEN,
         };
         reader.zeros(reader.remaining())?;
         Some(footer)
@@ -421,6 +425,7 @@ mod tests {
                 at: LogIndex(6),
                 state: Buffer::from(b"snap".to_vec()),
             }),
+            len_min: 512,
         }
     }
 
@@ -455,14 +460,22 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read() {
-        let bytes = sample().encode(&OF, 4096);
+        let bytes = sample().encode(&OF, 512);
         assert_eq!(Footer::decode(&bytes, &OF), Ok(sample()));
         let without = Footer {
             snapshot: None,
             ..sample()
         };
-        let bytes = without.encode(&OF, 4096);
+        let bytes = without.encode(&OF, 512);
         assert_eq!(Footer::decode(&bytes, &OF), Ok(without));
+    }
+
+    /// A repair writes it to where it was, and its block CRCs end there.
+    #[test]
+    fn what_was_read_is_written_as_long_as_it_was() {
+        let bytes = sample().encode(&OF, 4096);
+        let read = Footer::decode(&bytes, &OF).unwrap();
+        assert_eq!(read.encode(&OF, 512), bytes);
     }
 
     #[test]

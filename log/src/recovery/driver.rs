@@ -198,7 +198,7 @@ fn read_identity<S: Storage>(
     }
 }
 
-/// The footer that a trimmed file ends with, if it does.
+/// The footer that a file ends with, if it does.
 fn read_footer<S: Storage>(
     io: &mut Blocking<'_, S>,
     open: &OpenFile,

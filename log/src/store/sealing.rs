@@ -1,5 +1,5 @@
-//! Sealing: a closed file, all of whose entries are committed and synced, gets its footer, is
-//! trimmed, and never changes again. What the footer says of its bytes was summed while they were
+//! Sealing: a closed file, all of whose entries are committed and synced, gets its footer, ends
+//! with it, and never changes again. What the footer says of its bytes was summed while they were
 //! written; a file that another life has written, or a repair, is read for it once more.
 
 use highwater_record::{Buffer, Offset, crc32c};
@@ -20,6 +20,14 @@ use crate::storage::{FileId, Op, Output, Storage, StorageError};
 /// How much of a file one step of a seal reads, in bytes: few enough to be verified within a
 /// turn. A multiple of the verified block.
 const STEP_BYTES: usize = 4 * VERIFIED_BLOCK as usize;
+
+/// How many zeros a footer is padded with at most to end where its file does. To trim the file instead takes
+/// a sync, and where the file system discards what is freed, a request that other writes wait behind. But
+/// each start reads all footers.
+const PADDING_BYTES_MAX: u64 = 64 << 10;
+
+/// Nor with more than this part of the file, which may have been left with hardly anything in it.
+const PADDING_PART_MAX: u64 = 8;
 
 /// A file that is being sealed.
 #[derive(Debug)]
@@ -202,8 +210,11 @@ impl<S: Storage> Store<S> {
                 self.seal_enters(group, Phase::Writing);
             }
             Phase::Writing => {
-                job.len = job.footer_at + u64::try_from(job.footer.len()).expect("at most 128 MiB");
-                self.seal_enters(group, Phase::Trimming);
+                let end = job.footer_at + u64::try_from(job.footer.len()).expect("at most 128 MiB");
+                match std::mem::replace(&mut job.len, end) == end {
+                    true => self.seal_enters(group, Phase::Protecting),
+                    false => self.seal_enters(group, Phase::Trimming),
+                }
             }
             Phase::Trimming => self.seal_enters(group, Phase::Protecting),
             Phase::Protecting => self.sealed(group, file),
@@ -289,7 +300,8 @@ impl<S: Storage> Store<S> {
         let segment = state.segments.iter().find(|it| it.sequence == job.sequence);
         let segment = segment.expect("the caller looked it up");
         let epochs = epochs_through(state.epochs.as_slice(), segment.last());
-        let footer = footer_of(job, segment, epochs, state.log_start_offset);
+        let mut footer = footer_of(job, segment, epochs, state.log_start_offset);
+        job.pad(&mut footer, self.align);
         let bytes = footer.encode(&segment.footer_of(), self.align);
         job.footer = Buffer::aligned_copy(&bytes, self.align);
         let len = job.footer_at + u64::try_from(bytes.len()).expect("at most 128 MiB");
@@ -345,6 +357,15 @@ impl SealJob {
     fn next_step(&self) -> usize {
         let left = usize::try_from(self.footer_at - self.position).unwrap_or(usize::MAX);
         left.min(STEP_BYTES)
+    }
+
+    /// Has `footer` end where the file does, if little is missing for that.
+    fn pad(&self, footer: &mut Footer, align: usize) {
+        let room = self.len.saturating_sub(self.footer_at);
+        let needed = u64::try_from(footer.encoded_len(align)).expect("at most 128 MiB");
+        if room.saturating_sub(needed) <= PADDING_BYTES_MAX.min(self.len / PADDING_PART_MAX) {
+            footer.len_min = usize::try_from(room).expect("about as long as the footer");
+        }
     }
 }
 
@@ -404,5 +425,6 @@ fn footer_of(
         ranges: known.ranges.clone(),
         blocks: known.blocks.clone(),
         snapshot: (snapshot.at > LogIndex::ZERO).then(|| snapshot.clone()),
+        len_min: 0,
     }
 }

@@ -91,7 +91,8 @@ impl Part {
     pub(crate) fn is_named_by(&self, alarm: &Alarm) -> bool {
         let reach = match (self.what, alarm.damage) {
             (_, Damage::Block) => u64::from(VERIFIED_BLOCK),
-            (What::Footer | What::Trailer, _) => 2 * 4_096,
+            // A footer is named by where it starts, and may have taken all the room behind the frames.
+            (What::Footer | What::Trailer, _) => 2 * 4_096 + (64 << 10),
             (What::Body { .. }, _) => HEADER_LEN as u64,
             _ => 0,
         };

@@ -132,8 +132,10 @@ pub(crate) struct Active {
     pub(crate) sequence: Sequence,
     pub(crate) file: FileId,
     pub(crate) salt: u64,
-    /// Its length in bytes.
+    /// Up to where frames go, in bytes: its length, unless it [is longer](Active::is_longer).
     pub(crate) len: u64,
+    /// Whether it was another file before, and is longer than its group's become.
+    pub(crate) is_longer: bool,
     /// Where the next frame goes.
     pub(crate) position: u64,
     /// Whether it is longer than it was made.

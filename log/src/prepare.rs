@@ -45,7 +45,7 @@ pub struct Want {
     pub size: u64,
     /// How large it must be at least, in bytes.
     pub least: u64,
-    /// How large it may be at most, in bytes.
+    /// How much of it is written at most, in bytes, unless `size` is more.
     pub most: u64,
     /// How large the group's writes are, in bytes: their mean in the file that it writes, or what waits
     /// for room if that is more. Nothing before its first write in this life.
@@ -145,6 +145,10 @@ const SPARES_MAX: usize = 4096;
 /// The smallest file that is kept, in bytes: no smaller one would be taken.
 const SPARE_BYTES_MIN: u64 = SEGMENT_BYTES_MIN / 2;
 
+/// By which part a file may be longer than is wanted at most: one that was full has grown by its footer, and
+/// has the room for the next one there.
+const FOOTER_PART_MAX: u64 = 8;
+
 /// Makes new files of old ones of about the size that is wanted, and others anew as
 /// [`FreshFiles`] does.
 ///
@@ -195,6 +199,7 @@ impl FileSource for RecycledFiles {
         let most = want
             .size
             .max(want.most.min(want.size.saturating_mul(SEGMENT_GROWTH)));
+        let most = most.saturating_add(most / FOOTER_PART_MAX);
         let fits = |spare: &Spare| (least..=most).contains(&spare.len);
         self.take_smallest(|spare| spare.is_written && fits(spare))
             .or_else(|| self.take_smallest(fits))
@@ -299,6 +304,8 @@ const ZEROED_FOR_EACH: u64 = 2;
 pub(crate) struct Prepared {
     pub(crate) file: FileId,
     pub(crate) identity: FileIdentity,
+    /// Up to where frames go, in bytes. What lies behind is left to its footer.
+    pub(crate) end: u64,
     /// Up to where it is zeroed, or needs not be.
     pub(crate) zeroed: u64,
     pub(crate) zeroing: Zeroing,
@@ -327,6 +334,7 @@ impl Prepared {
         Prepared {
             file,
             identity,
+            end: identity.size.min(making.end_max),
             zeroed,
             zeroing: Zeroing::No,
             was_written: matches!(making.source, Source::Recycled(spare) if spare.is_written),
@@ -372,7 +380,7 @@ impl Prepared {
 
     /// How many bytes of frames it has room for.
     pub(crate) fn room(&self) -> u64 {
-        self.identity.size - u64::from(self.identity.first_frame)
+        self.end - u64::from(self.identity.first_frame)
     }
 }
 
@@ -381,6 +389,9 @@ impl Prepared {
 pub(crate) struct Making {
     pub(crate) identity: FileIdentity,
     pub(crate) source: Source,
+    /// How far frames go at most, in bytes. A file that is recycled may be longer; if it were filled, it would
+    /// grow by a footer each time.
+    pub(crate) end_max: u64,
     /// Whether it is made ahead of need.
     pub(crate) ahead: bool,
     /// The file that is recycled, while it is open under its old name.
@@ -629,6 +640,7 @@ mod tests {
                 recycled: false,
             },
             source,
+            end_max: size,
             ahead: true,
             spare_file: None,
         };
@@ -727,6 +739,16 @@ mod tests {
         assert_eq!(files.source(&want(16 * MIB, 99 * MIB, 128 * MIB)), recycled);
         assert_eq!(files.give_up(), [spare(2, MIB)]);
         assert_eq!(files.kept_bytes(), 0);
+    }
+
+    #[test]
+    fn a_spare_may_be_longer_by_a_footer() {
+        let mut files = RecycledFiles::new(100 * MIB);
+        let [grown, larger] = [spare(1, 8 * MIB + 4096), spare(2, 10 * MIB)];
+        files.keep(larger);
+        files.keep(grown);
+        let taken = [(); 2].map(|()| files.source(&want(8 * MIB, 0, 8 * MIB)));
+        assert_eq!(taken, [Source::Recycled(grown), ZEROED]);
     }
 
     #[test]

@@ -497,3 +497,57 @@ fn bytes_of_an_earlier_life_are_nothing_torn() {
     let (_, recovered) = open_with(MemoryStorage::new(&disk), recycling()).unwrap();
     assert!(recovered.group(GROUP).torn.is_none());
 }
+
+/// Fills a few files to their ends, and lets go of all that may go.
+fn go_round(node: &mut Node) {
+    for _ in 0..1_000 {
+        node.append_sized(GROUP, 1, 100);
+    }
+    node.settle();
+    node.commit_and_seal(GROUP);
+    retain_little(node);
+}
+
+/// A file that is full grows by its footer. If it were filled to its new end the next time, it would be too
+/// long for its group after that.
+#[test]
+fn files_that_are_filled_to_their_ends_go_round_for_ever() {
+    let disk = MemoryDisk::new();
+    let mut node = node_on(&disk, recycling());
+    let files = |disk: &MemoryDisk| disk.files().len();
+    (0..4).for_each(|_| go_round(&mut node));
+    let (before, recycled) = (files(&disk), node.store.counters().files_recycled);
+    (0..20).for_each(|_| go_round(&mut node));
+    assert!(node.store.counters().files_recycled > recycled + 40);
+    assert!(files(&disk) <= before + 1, "{before}: {:?}", disk.files());
+    assert_eq!(node.store.counters().files_unlinked, 0);
+    let all = node.read_all(GROUP).len();
+    drop(node);
+    disk.power_cut(|_| Keep::Nothing);
+    assert_eq!(reopened(&disk).read_all(GROUP).len(), all);
+}
+
+#[test]
+fn a_file_that_is_longer_than_it_is_filled_does_not_grow() {
+    let disk = MemoryDisk::new();
+    let mut node = node_on(&disk, recycling());
+    let of = |segment_bytes| GroupConfig {
+        segment_bytes,
+        ..GroupConfig::default()
+    };
+    node.create_with(OTHER, of(72 << 10));
+    node.append_sized(OTHER, 1, 100);
+    node.settle();
+    node.store.drop_group(OTHER).unwrap();
+    node.settle();
+    node.append_sized(GROUP, 1, 10_000);
+    node.settle();
+    assert_eq!(node.store.counters().files_recycled, 1);
+    // To that length it would shrink.
+    node.store.configure_group(GROUP, of(68 << 10)).unwrap();
+    fill(&mut node, GROUP, 8);
+    assert!(!node.failed);
+    assert_eq!(node.store.counters().files_sealed, 1);
+    drop(node);
+    assert_eq!(reopened(&disk).read_all(GROUP).len(), 9);
+}

@@ -133,7 +133,8 @@ impl Group {
     /// The length of the file that is being written if it grows by so many bytes, or as far as it may.
     /// Nothing if it has grown before, or what comes next would need another file all the same.
     pub(crate) fn grown_len(&self, now: Duration, by: u64, align: u64) -> Option<u64> {
-        let active = self.active.as_ref().filter(|active| !active.has_grown)?;
+        let may_grow = |active: &&Active| !active.has_grown && !active.is_longer;
+        let active = self.active.as_deref().filter(may_grow)?;
         let most = self.config.segment_bytes.min(GROWN_BYTES_MAX);
         let len = (active.len + by).min(most.next_multiple_of(align));
         let next = match self.staged.front() {
@@ -363,7 +364,8 @@ impl Group {
             sequence: identity.sequence,
             file: prepared.file,
             salt: identity.salt,
-            len: identity.size,
+            len: prepared.end,
+            is_longer: prepared.end < identity.size,
             position: first_frame,
             has_grown: false,
             tail: Vec::new(),

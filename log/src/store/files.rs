@@ -144,6 +144,7 @@ impl<S: Storage> Store<S> {
         let making = Making {
             identity,
             source,
+            end_max: size.max(segment_bytes.next_multiple_of(align)),
             ahead: room == 0,
             spare_file: None,
         };

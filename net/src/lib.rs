@@ -23,7 +23,7 @@ pub use identity::{
 };
 pub use pem::{PEM_BYTES_MAX, PemError};
 pub use ports::ReservedPorts;
-pub use quic::{Datagrams, UDP_RECEIVE_BYTES_WANTED, udp_receive_bytes};
+pub use quic::{Datagrams, Traffic, UDP_RECEIVE_BYTES_WANTED, udp_receive_bytes};
 pub use tcp::tune_tcp;
 pub use tls::{
     ALPN_KAFKA, ALPN_PEER, ALPN_PEER_TCP, CertificateError, ClientTls, ListenerTls, PeerTls,

@@ -199,6 +199,13 @@ node_counters! {
     counter peer_received_bytes;
     /// Frames to peers that were dropped because an outbox was full.
     counter peer_outbox_full;
+    /// Packets of QUIC sent to peers; 0 where links are over TCP.
+    counter peer_packets_sent;
+    /// Those of them that were lost: on the network, or at a peer's socket that was full.
+    counter peer_packets_lost;
+    /// How large datagrams to peers are on the connection that has the smallest, in bytes; 0 without any.
+    /// Each begins with 1,200, and falls back to that after losses that look like a path that has shrunk.
+    gauge peer_datagram_bytes;
     /// Frames of peers that failed a check, dropped whole.
     counter frames_refused;
     /// Sections of frames about groups that are not here, or in a session that is over.
@@ -377,6 +384,9 @@ impl NodeCounters {
         self.peer_frames_received += peers.frames_received;
         self.peer_received_bytes += peers.bytes_received;
         self.peer_outbox_full += peers.outbox_full;
+        self.peer_packets_sent += peers.quic.packets_sent;
+        self.peer_packets_lost += peers.quic.packets_lost;
+        self.peer_datagram_bytes = peers.quic.datagram_bytes.map_or(0, u64::from);
     }
 }
 

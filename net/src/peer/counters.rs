@@ -2,6 +2,7 @@
 
 use super::handshake::RefusalReason;
 use crate::counter::Counter;
+use crate::quic::Traffic;
 
 /// Counts since the endpoint was started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub struct PeerCounters {
     pub outbox_full: u64,
     /// How often a lane was not read because the memory budget was exhausted.
     pub budget_waits: u64,
+    /// What links over QUIC have sent; nothing of those over TCP.
+    pub quic: Traffic,
 }
 
 impl PeerCounters {
@@ -53,7 +56,7 @@ impl Counters {
         self.refused[reason.index()].add(1);
     }
 
-    pub(super) fn snapshot(&self) -> PeerCounters {
+    pub(super) fn snapshot(&self, quic: Traffic) -> PeerCounters {
         PeerCounters {
             sessions: self.sessions.get(),
             dials_failed: self.dials_failed.get(),
@@ -64,6 +67,7 @@ impl Counters {
             bytes_received: self.bytes_received.get(),
             outbox_full: self.outbox_full.get(),
             budget_waits: self.budget_waits.get(),
+            quic,
         }
     }
 }

@@ -159,7 +159,8 @@ impl PeerEndpoint {
     /// What it has done so far.
     #[must_use]
     pub fn counters(&self) -> PeerCounters {
-        self.shared().counters.snapshot()
+        let shared = self.shared();
+        shared.counters.snapshot(shared.endpoint.traffic())
     }
 
     /// Sends a frame that consists of `chunks`, in one session and no other. It is on its way

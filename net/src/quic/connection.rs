@@ -188,6 +188,11 @@ impl Entry {
         }
     }
 
+    /// Whether its handshake is done, and it has not ended.
+    pub(super) fn is_open(&self) -> bool {
+        self.is_established && self.lost.is_none()
+    }
+
     pub(super) fn close(&mut self, code: VarInt, reason: Bytes) {
         if self.lost.is_none() {
             self.quic.close(super::now(), code, reason);

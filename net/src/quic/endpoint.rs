@@ -40,6 +40,26 @@ pub(crate) struct Endpoint {
     local: SocketAddr,
 }
 
+/// What an endpoint's connections have sent, those that have ended among them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Packets of QUIC.
+    pub packets_sent: u64,
+    /// Those of them that were taken for lost, but not probes of how large datagrams may be.
+    pub packets_lost: u64,
+    /// How large datagrams are at present on the connection that has the smallest, in bytes of UDP payload;
+    /// nothing without a connection.
+    pub datagram_bytes: Option<u16>,
+}
+
+impl Traffic {
+    fn add_packets(&mut self, connection: &quinn_proto::Connection) {
+        let path = connection.stats().path;
+        self.packets_sent += path.sent_packets;
+        self.packets_lost += path.lost_packets;
+    }
+}
+
 pub(super) struct Shared(Mutex<State>);
 
 impl Shared {
@@ -73,6 +93,7 @@ impl Endpoint {
             deadlines: BTreeSet::new(),
             incoming: VecDeque::new(),
             answers: Vec::new(),
+            of_forgotten: Traffic::default(),
             closed: None,
             is_abandoned: false,
             has_ended: false,
@@ -91,6 +112,18 @@ impl Endpoint {
 
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.local
+    }
+
+    pub(crate) fn traffic(&self) -> Traffic {
+        let state = self.shared.lock();
+        let entries = state.keys.values().map(|&key| &state.connections[key]);
+        let open = entries.clone().filter(|entry| entry.is_open());
+        let mut traffic = Traffic {
+            datagram_bytes: open.map(|entry| entry.quic.current_mtu()).min(),
+            ..state.of_forgotten
+        };
+        entries.for_each(|entry| traffic.add_packets(&entry.quic));
+        traffic
     }
 
     /// Begins a connection to `remote`, whose certificate must bear `name`.
@@ -266,6 +299,8 @@ pub(super) struct State {
     incoming: VecDeque<quinn_proto::Incoming>,
     /// To those who have no connection.
     answers: Vec<(Transmit, Vec<u8>)>,
+    /// What the connections have sent that QUIC knows no more.
+    of_forgotten: Traffic,
     closed: Option<(VarInt, Bytes)>,
     /// Nobody holds the [`Endpoint`].
     is_abandoned: bool,
@@ -409,6 +444,7 @@ impl State {
     fn forget(&mut self, key: usize) {
         let entry = &mut self.connections[key];
         self.keys.remove(&entry.handle);
+        self.of_forgotten.add_packets(&entry.quic);
         entry.is_drained = true;
         if std::mem::take(&mut entry.is_due) {
             self.due.retain(|due| *due != key);

@@ -25,6 +25,7 @@ use quinn_proto::{
 use socket2::{Domain, Protocol, Socket, Type};
 
 pub(crate) use self::connection::Connection;
+pub use self::endpoint::Traffic;
 pub(crate) use self::endpoint::{Endpoint, Incoming};
 pub(crate) use self::stream::{ReadError, RecvStream, SendStream, WriteError};
 use crate::tls::EndpointSecret;

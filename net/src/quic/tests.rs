@@ -223,6 +223,44 @@ async fn large_datagrams_are_tried_again_when_losses_have_looked_like_a_black_ho
 }
 
 #[tokio::test]
+async fn packets_are_counted_with_their_losses_also_when_their_connection_has_ended() {
+    let pair = Pair::new(Path::Loopback);
+    assert_eq!(pair.client.traffic(), Traffic::default());
+    let drops_next = Arc::new(AtomicBool::new(false));
+    let drops = drops_next.clone();
+    let arrives = move |len| len <= INITIAL_DATAGRAM_BYTES.into() || !drops.swap(false, Relaxed);
+    let (server, client) = pair.connect_through(arrives).await;
+    for end in [&server, &client] {
+        has_datagrams_of(end, LOOPBACK_DATAGRAM_BYTES_MAX).await;
+    }
+    let largest = Some(LOOPBACK_DATAGRAM_BYTES_MAX);
+    assert_eq!(pair.client.traffic().datagram_bytes, largest);
+
+    drops_next.store(true, Relaxed);
+    let (mut send, _receive) = client.open_bi().await.unwrap();
+    send.write_all_chunks(&mut [message(10_000)]).await.unwrap();
+    drop(send);
+    let read = async { read_to_end(&mut server.accept_bi().await.unwrap().1).await };
+    timeout(PATIENCE, read).await.unwrap().unwrap();
+    // What is sent again may have come before the loss is certain.
+    let is_lost = async {
+        while pair.client.traffic().packets_lost == 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(PATIENCE, is_lost).await.unwrap();
+    let open = pair.client.traffic();
+    assert!(open.packets_lost < open.packets_sent, "{open:?}");
+
+    pair.client.close(VarInt::from_u32(7), b"enough");
+    timeout(PATIENCE, pair.client.ended()).await.unwrap();
+    let ended = pair.client.traffic();
+    assert!(ended.packets_sent >= open.packets_sent, "{ended:?}");
+    assert!(ended.packets_lost >= open.packets_lost, "{ended:?}");
+    assert_eq!(ended.datagram_bytes, None);
+}
+
+#[tokio::test]
 async fn a_closed_endpoint_gives_its_port_back_whoever_holds_what_is_left() {
     let pair = Pair::new(Path::Loopback);
     let (server, client) = pair.connect().await;

@@ -20,6 +20,7 @@ use super::handshake::RefusalReason;
 use super::{Lane, PeerConfig, PeerTransport};
 use crate::gather::Gather;
 use crate::identity::NodeIdentity;
+use crate::quic::Traffic;
 use crate::tls::{CertificateError, PeerDialTls, PeerTls};
 
 /// After how much silence a lane is given up. A dead peer is noticed by Raft's beats long before,
@@ -124,6 +125,14 @@ impl Endpoint {
         match self {
             Endpoint::Quic(endpoint) => Ok(endpoint.local_addr()),
             Endpoint::Tcp(endpoint) => endpoint.local_addr(),
+        }
+    }
+
+    /// Nothing of TCP, whose packets the kernel counts.
+    pub(super) fn traffic(&self) -> Traffic {
+        match self {
+            Endpoint::Quic(endpoint) => endpoint.traffic(),
+            Endpoint::Tcp(_) => Traffic::default(),
         }
     }
 

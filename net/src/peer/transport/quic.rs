@@ -70,6 +70,10 @@ impl QuicEndpoint {
         self.endpoint.local_addr()
     }
 
+    pub(super) fn traffic(&self) -> quic::Traffic {
+        self.endpoint.traffic()
+    }
+
     pub(super) async fn accept(&self) -> Option<QuicIncoming> {
         let incoming = self.endpoint.accept().await?;
         let path = self.datagrams.path_to(incoming.remote_address().ip());

@@ -21,9 +21,10 @@ const MANY_PARTITIONS: u32 = PARTITIONS_MAX as u32;
 /// Batches that so many partitions fill, in bytes. The last is what Kafka's producer sends by default.
 const SMALL_BATCH_BYTES: [usize; 2] = [64 << 10, 16 << 10];
 
-/// The files of each of many partitions, in bytes. Each costs syncs of its own, so they are as large as a small disk
-/// has room for: a replica has three when it retains as little as it can, and all of them take 35 GB.
-const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
+/// The files of each of many partitions, in bytes. A replica has three when it retains as little as it can, so all
+/// of them take 9 GB, about as much as the few have. Larger ones would cost fewer syncs, but a virtual disk is the
+/// slower the more of it is in use (`docs/performance.md`, "A machine that is not always there").
+const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// How many warm-ups a new topic of many partitions is written to first: its files are small in the
 /// beginning, and grow as they are filled.

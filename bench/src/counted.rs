@@ -1,9 +1,11 @@
 //! What counts of the records that were acknowledged or read, alike in all loads.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use crate::latency::Latencies;
-use crate::pace::Window;
+use crate::pace::{DRAIN, Window};
 use crate::produce::ProduceLoad;
 
 /// When something counts.
@@ -19,6 +21,12 @@ impl Counting {
             window,
             is_open_loop: load.rate.is_some(),
         }
+    }
+
+    /// What counts behind this, while the last records are waited for.
+    pub(crate) fn behind(self) -> Counting {
+        let window = Window::new(self.window.to, Duration::ZERO, DRAIN);
+        Counting { window, ..self }
     }
 }
 
@@ -67,8 +75,6 @@ impl Counted {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     /// It counts from now on for an hour, and began an hour ago.

@@ -133,7 +133,7 @@ pub(crate) async fn run(cluster: &ClientBuilder, load: &MixedLoad) -> Result<Run
     let mut read = readers.finish(&sent).await?;
     read.latencies.merge(&sent.unsent);
     Ok(Run {
-        acknowledged,
+        acknowledged: acknowledged.within,
         read,
         unsent: sent.unsent.count(),
         used,

@@ -15,7 +15,7 @@ use crate::cpu::{Cpus, Usage};
 use crate::latency::{Latencies, Percentiles};
 use crate::limits::per_second;
 use crate::pace::Window;
-use crate::producers::Producers;
+use crate::producers::{Acknowledged, Producers};
 use crate::progress::Progress;
 
 /// What to send.
@@ -68,10 +68,11 @@ pub struct ProduceReport {
     pub usage: Usage,
 }
 
-/// Sends the load and counts.
+/// Sends the load and counts. Without a fixed rate, a run in which nothing was acknowledged counts on
+/// until its last records are: a cluster that stands still for some seconds has a rate too.
 ///
 /// # Errors
-/// When a record is not acknowledged, or nothing is of what was sent while it counted.
+/// When a record is not acknowledged, or at a fixed rate none was due while it counted.
 pub async fn produce(client: &Client, load: &ProduceLoad) -> Result<ProduceReport> {
     Ok(measure(client, load).await?.0)
 }
@@ -88,17 +89,21 @@ pub(crate) async fn measure(
     let cpus = Cpus::start(&load.server_pids)?;
     producers.until(window.to).await?;
     let used = cpus.used()?;
-    let (counted, sent) = producers.drain().await?;
+    let (Acknowledged { within, behind }, sent) = producers.drain().await?;
+    let (counted, duration, used) = match load.rate {
+        None if within.records == 0 => (behind, window.from.elapsed(), cpus.used()?),
+        _ => (within, load.duration, used),
+    };
     // At a fixed rate the late ones have latencies, too: then it was too high.
     if counted.latencies.count() == 0 {
-        bail!("nothing was acknowledged within {:?}", load.duration);
+        bail!("no record was due within {duration:?}: give a higher rate, or a longer run");
     }
     let report = ProduceReport {
         records: counted.records,
         bytes: counted.bytes,
-        seconds: load.duration.as_secs_f64(),
-        records_per_second: per_second(counted.records, load.duration),
-        bytes_per_second: per_second(counted.bytes, load.duration),
+        seconds: duration.as_secs_f64(),
+        records_per_second: per_second(counted.records, duration),
+        bytes_per_second: per_second(counted.bytes, duration),
         unsent: sent.unsent.count(),
         latency: counted.latencies.percentiles(),
         usage: used.by(counted.records, counted.bytes),

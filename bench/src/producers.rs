@@ -41,13 +41,22 @@ impl Sent {
     }
 }
 
+/// What was acknowledged.
+#[derive(Debug, Default)]
+pub(crate) struct Acknowledged {
+    /// While it counted.
+    pub(crate) within: Counted,
+    /// Behind that: what was on its way at the end.
+    pub(crate) behind: Counted,
+}
+
 /// Producers that send.
 #[derive(Debug)]
 pub(crate) struct Producers {
     tasks: JoinSet<Result<Sent>>,
     /// By those that have ended.
     sent: Sent,
-    counted: Arc<Mutex<Counted>>,
+    counted: Arc<Mutex<Acknowledged>>,
 }
 
 impl Producers {
@@ -63,7 +72,7 @@ impl Producers {
         }
         let least = stamps.map_or(0, |_| STAMP_BYTES);
         let noise = Noise::new(load.seed);
-        let counted = Arc::new(Mutex::new(Counted::default()));
+        let counted = Arc::new(Mutex::new(Acknowledged::default()));
         let mut tasks = JoinSet::new();
         let mut seeds = fastrand::Rng::with_seed(load.seed);
         for number in 0..load.producers {
@@ -110,7 +119,7 @@ impl Producers {
 
     /// Waits until all that they have sent is acknowledged. What was never sent is among the latencies
     /// that count.
-    pub(crate) async fn drain(mut self) -> Result<(Counted, Sent)> {
+    pub(crate) async fn drain(mut self) -> Result<(Acknowledged, Sent)> {
         let drained = timeout(DRAIN, async {
             while let Some(ended) = self.tasks.join_next().await {
                 self.sent.add(&ended??);
@@ -120,12 +129,12 @@ impl Producers {
         let drained = drained.await;
         drained.context("the last records are not acknowledged")??;
         let mut counted = std::mem::take(&mut *lock(&self.counted));
-        counted.latencies.merge(&self.sent.unsent);
+        counted.within.latencies.merge(&self.sent.unsent);
         Ok((counted, self.sent))
     }
 }
 
-fn lock(counted: &Mutex<Counted>) -> MutexGuard<'_, Counted> {
+fn lock(counted: &Mutex<Acknowledged>) -> MutexGuard<'_, Acknowledged> {
     counted.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -180,7 +189,9 @@ impl Sending {
                     intended
                 }
             };
-            if intended >= self.count.counting.window.to {
+            // A closed loop that begins too late sends one record all the same, and so has a rate.
+            let is_first = number == 0 && self.schedule.is_none();
+            if intended >= self.count.counting.window.to && !is_first {
                 break;
             }
             let value = self.value(number, intended);
@@ -305,7 +316,7 @@ impl Collectors {
 #[derive(Debug, Clone)]
 struct Count {
     counting: Counting,
-    counted: Arc<Mutex<Counted>>,
+    counted: Arc<Mutex<Acknowledged>>,
     progress: Arc<Progress>,
 }
 
@@ -316,6 +327,7 @@ async fn collect(
     count: Count,
 ) -> Result<(u32, u64), ProduceError> {
     let mut records = 0;
+    let behind = count.counting.behind();
     // When they were to be sent, when they were acknowledged, and how many had the same times and
     // how many bytes.
     let mut done: Vec<((Instant, Instant), u64, u64)> = Vec::with_capacity(TOGETHER);
@@ -342,7 +354,8 @@ async fn collect(
         }
         let mut counted = lock(&count.counted);
         for (times, records, bytes) in done.drain(..) {
-            counted.add(&count.counting, times, records, bytes);
+            counted.within.add(&count.counting, times, records, bytes);
+            counted.behind.add(&behind, times, records, bytes);
             count.progress.add(bytes);
         }
     }

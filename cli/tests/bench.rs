@@ -184,6 +184,27 @@ fn records_have_the_keys_and_the_sizes_that_were_asked_for() {
 }
 
 #[test]
+fn a_run_in_which_nothing_is_acknowledged_lasts_until_its_last_records_are() {
+    let dev = Dev::start(1, &[]);
+    let no_time = ["produce", "--seconds", "0", "--warm-up", "0"];
+    let printed = bench(&dev, &no_time);
+    let [_, report] = &lines(&printed)[..] else {
+        panic!("{printed:?}");
+    };
+    let stored = dev.run(&["consume", "bench", "--until-end", "-o", "%o"], b"");
+    assert_eq!(report["records"], stored.lines().count());
+    assert!(report["seconds"].as_f64() > Some(0.0), "{report}");
+    assert!(report["bytes_per_second"].as_u64() > Some(0), "{report}");
+
+    let paced = dev.run_with(&[&["bench"][..], &no_time, &["--rate", "1"]].concat(), b"");
+    let stderr = String::from_utf8(paced.stderr).unwrap();
+    assert!(
+        !paced.status.success() && stderr.contains("no record was due"),
+        "{stderr}"
+    );
+}
+
+#[test]
 fn a_load_is_held_against_what_was_measured_in_the_same_run() {
     let dev = Dev::start(1, &[]);
     let short = [

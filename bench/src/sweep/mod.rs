@@ -71,7 +71,7 @@ pub enum Broken {
 /// the highest that was to be tried was kept up.
 ///
 /// # Errors
-/// When there is no higher rate to go to, a record is not acknowledged, or nothing is at some rate.
+/// When there is no higher rate to go to, a record is not acknowledged, or none is due at some rate.
 pub async fn sweep(
     client: &Client,
     load: &SweepLoad,

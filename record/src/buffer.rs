@@ -38,7 +38,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use crate::budget::{Budget, BudgetExhausted};
-use crate::crc::{PIECE_BYTES, PartSums, crc32c};
+use crate::crc::{PIECE_BYTES, PartSums, crc32c_append};
 use crate::frozen::Frozen;
 use crate::region::Region;
 use apart::Apart;
@@ -207,6 +207,10 @@ pub struct BufferMut {
     frozen: Frozen,
     /// Of the block's first pieces, which are frozen.
     sums: Vec<Option<u32>>,
+    /// How far bytes are summed, and frozen: those pieces, and perhaps a part of the next.
+    summed: usize,
+    /// Of that part.
+    open_sum: u32,
 }
 
 impl BufferMut {
@@ -235,6 +239,8 @@ impl BufferMut {
             end: 0,
             frozen: Frozen::default(),
             sums: Vec::new(),
+            summed: 0,
+            open_sum: 0,
         }
     }
 
@@ -301,7 +307,7 @@ impl BufferMut {
         self.end += bytes.len();
     }
 
-    /// Appends `bytes` past the processor's caches, if it has AVX-512. That is faster where the buffer lies in
+    /// Appends `bytes` past the processor's caches, if it can do that. That is faster where the buffer lies in
     /// none of them; whoever reads the bytes next has them from main memory.
     ///
     /// # Panics
@@ -312,51 +318,58 @@ impl BufferMut {
         self.end += bytes.len();
     }
 
-    /// Appends `bytes` and [sums](BufferMut::sum_written) them. Of a large buffer, the pieces of 16 KiB that
-    /// `bytes` hold whole are summed there, and go [past the caches](BufferMut::extend_past_caches).
+    /// Appends `bytes` and [sums](BufferMut::sum_written) them. Into a large buffer, 16 KiB and more go
+    /// [past the caches](BufferMut::extend_past_caches), and are summed on their way, all of them.
     ///
     /// # Panics
     ///
     /// If they do not fit.
-    pub fn extend_summed(&mut self, bytes: &[u8]) {
-        if self.origin != 0 || self.capacity() < COLD_BYTES_MIN {
+    pub fn extend_summed(&mut self, mut bytes: &[u8]) {
+        if self.origin != 0 || self.capacity() < COLD_BYTES_MIN || bytes.len() < PIECE_BYTES {
             self.extend_from_slice(bytes);
             return self.sum_written();
         }
-        let open = self.end.next_multiple_of(PIECE_BYTES) - self.end;
-        let (head, rest) = bytes.split_at(open.min(bytes.len()));
-        self.extend_from_slice(head);
         self.sum_written();
-        let (pieces, tail) = rest.as_chunks::<PIECE_BYTES>();
-        for piece in pieces {
-            self.extend_past_caches(piece);
-            self.push_sum(crc32c(piece));
+        self.sum_up_to(self.end);
+        while !bytes.is_empty() {
+            let part;
+            (part, bytes) = bytes.split_at(bytes.len().min(self.piece_end() - self.end));
+            let before = self.open_sum;
+            let sum = caches::copy_past_summed(&mut self.spare_mut()[..part.len()], part, before);
+            self.end += part.len();
+            self.note_sum(self.end, sum);
         }
-        self.extend_from_slice(tail);
     }
 
     /// Sums what was written since the last time, as far as it fills whole pieces, for
     /// [`Buffer::crc32c`]: right behind the write it costs a fraction of what reading the memory
     /// again does. What is summed is frozen. Behind a headroom nothing is.
     pub fn sum_written(&mut self) {
-        if self.origin != 0 {
-            return;
-        }
-        loop {
-            let start = self.sums.len() * PIECE_BYTES;
-            let piece = start..start + PIECE_BYTES;
-            if piece.end > self.end {
-                return;
-            }
-            self.push_sum(crc32c(self.read(piece)));
+        while self.origin == 0 && self.piece_end() <= self.end {
+            self.sum_up_to(self.piece_end());
         }
     }
 
-    /// Notes the sum of the first piece that has none, and freezes it.
-    fn push_sum(&mut self, sum: u32) {
-        let start = self.sums.len() * PIECE_BYTES;
-        self.sums.push(Some(sum));
-        self.frozen.insert(start..start + PIECE_BYTES);
+    /// Where the first piece ends that has no sum yet.
+    fn piece_end(&self) -> usize {
+        (self.sums.len() + 1) * PIECE_BYTES
+    }
+
+    /// Sums on, within that piece.
+    fn sum_up_to(&mut self, end: usize) {
+        if self.summed < end {
+            let sum = crc32c_append(self.open_sum, self.read(self.summed..end));
+            self.note_sum(end, sum);
+        }
+    }
+
+    /// Notes the sum of that piece as far as `end`, and freezes it so far.
+    fn note_sum(&mut self, end: usize, sum: u32) {
+        self.frozen.insert(self.summed..end);
+        (self.summed, self.open_sum) = (end, sum);
+        if end == self.piece_end() {
+            self.sums.push(Some(std::mem::take(&mut self.open_sum)));
+        }
     }
 
     /// Takes over what the first bytes of another are, and their sums, in the place of its own.
@@ -366,10 +379,14 @@ impl BufferMut {
     /// If something was written already, or they do not fit.
     pub fn begin_with(&mut self, other: &BufferMut) {
         assert!(self.front == self.end, "something was written already");
-        self.extend_from_slice(other.as_slice());
+        match self.capacity() < COLD_BYTES_MIN {
+            true => self.extend_from_slice(other.as_slice()),
+            false => self.extend_past_caches(other.as_slice()),
+        }
         if self.origin == 0 && other.origin == 0 {
             self.sums.clone_from(&other.sums);
-            self.frozen.insert(0..self.sums.len() * PIECE_BYTES);
+            (self.summed, self.open_sum) = (other.summed, other.open_sum);
+            self.frozen.insert(0..self.summed);
         }
     }
 

@@ -1,4 +1,5 @@
 use super::*;
+use crate::crc::crc32c;
 
 fn pool(limit: usize) -> BufferPool {
     BufferPool::new(Budget::new(limit), 4096)
@@ -303,7 +304,11 @@ fn what_is_summed_where_it_comes_from_is_there_and_has_the_same_sums() {
             }
             assert!(writer.as_slice() == bytes, "{capacity}, {longest}");
             assert_eq!(writer.sums, expected.sums, "{capacity}, {longest}");
-            assert_eq!(writer.frozen.ranges, expected.frozen.ranges);
+            assert!(writer.summed >= expected.summed);
+            assert_eq!(
+                writer.frozen.ranges,
+                std::slice::from_ref(&(0..writer.summed))
+            );
         }
     }
 }

@@ -37,6 +37,12 @@ pub fn crc32c_combine(front: u32, back: u32, back_len: u64) -> u32 {
     multiply(power_of_bytes(back_len), front) ^ back
 }
 
+/// The CRC-32C of what `front` is that of, and `bytes` behind it.
+pub(crate) fn crc32c_append(front: u32, bytes: &[u8]) -> u32 {
+    let len = u64::try_from(bytes.len()).expect("a slice's length fits 64 bits");
+    crc32c_combine(front, crc32c(bytes), len)
+}
+
 /// How many bytes of a buffer are summed at once while they are filled: few enough to be in the
 /// processor's cache still, enough that putting their sums together is nothing beside.
 pub(crate) const PIECE_BYTES: usize = 16 << 10;
@@ -116,6 +122,18 @@ fn power_of_bytes(count: u64) -> u32 {
     let digits = digits.filter(|(digit, _)| *digit != 0);
     let powers = digits.map(|(digit, powers)| powers[usize::from(digit)]);
     powers.reduce(multiply).unwrap_or(ONE)
+}
+
+/// x^`exponent` modulo the polynomial, for constants.
+#[cfg(all(target_arch = "x86_64", not(miri)))]
+pub(crate) const fn power_of_x(exponent: u32) -> u32 {
+    let mut power = ONE;
+    let mut done = 0;
+    while done < exponent {
+        power = multiply(ONE >> 1, power);
+        done += 1;
+    }
+    power
 }
 
 /// The product of two polynomials, modulo the polynomial, bits reflected.

@@ -72,6 +72,8 @@ struct Broker {
     dialled: Option<Instant>,
     /// When each request was sent, and for which partitions, by its number.
     in_flight: BTreeMap<u64, (Instant, Vec<Slot>)>,
+    /// When it last answered one.
+    heard_at: Option<Instant>,
     /// Not to be dialled before this.
     retry_at: Option<Instant>,
     backoff: Backoff,
@@ -407,8 +409,9 @@ impl Sender {
                 batches,
                 answer,
             } => {
-                let in_flight = &mut self.brokers.entry(broker).or_default().in_flight;
-                in_flight.remove(&request);
+                let from = self.brokers.entry(broker).or_default();
+                from.in_flight.remove(&request);
+                from.heard_at = answer.is_ok().then_some(now);
                 match answer {
                     Ok(answer) => self.answered(broker, batches, &answer, now),
                     Err(error) => self.unanswered(broker, batches, &error, now),
@@ -605,7 +608,9 @@ impl Sender {
                 .values()
                 .filter(|(at, _)| *at + SLOW_AFTER <= now);
             let mut owed = overdue.flat_map(|(_, slots)| slots).peekable();
-            slow |= owed.peek().is_some();
+            // One that works its way through what it owes says by itself what it leads no more.
+            let is_silent = broker.heard_at.is_none_or(|at| at + SLOW_AFTER <= now);
+            slow |= is_silent && owed.peek().is_some();
             slow |= broker.dialled.is_some_and(|at| at + DIAL_SLOW_AFTER <= now);
             let deposed = owed.any(|&slot| {
                 let leader = self.leaders.of(slot, &self.partitions, &metadata);
@@ -616,8 +621,8 @@ impl Sender {
                 self.cluster.abandon(id, self.connection_lane);
             }
         }
-        // Brokers that have more to do than they can acknowledge all the time, late, and are not to
-        // tell where thousands of partitions are as often.
+        // Other brokers may acknowledge all the time meanwhile, and are not to tell where thousands of
+        // partitions are as often.
         match slow {
             true => self.refresh_after(now, |it| &mut it.slow_backoff),
             false => self.slow_backoff = Backoff::default(),

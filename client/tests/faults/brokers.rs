@@ -201,6 +201,22 @@ async fn a_late_answer_makes_nobody_ask_for_metadata_all_the_time() {
     drop(late);
 }
 
+/// Five requests are under way, so each is answered after a second.
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_answers_late_but_steadily_is_not_taken_for_deposed() {
+    let cluster = Cluster::start_in_memory(1, &[("t", 1)]);
+    let client = connect_in_memory(&cluster).await;
+    let producer = client.producer().batch_bytes(1).build();
+    cluster.slow_down(Duration::from_millis(200));
+    let deliveries = send_numbers(&producer, 1, 0..50).await;
+    let described = cluster.described();
+    for delivery in deliveries {
+        delivery.await.unwrap();
+    }
+    assert_eq!(cluster.batches("t", 0), 50);
+    assert_eq!(cluster.described(), described);
+}
+
 /// Over QUIC a process that has gone is one that is silent. Whatever any broker can answer is
 /// asked of the next one too, long before a connection or a request times out.
 #[tokio::test]

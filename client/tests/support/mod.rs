@@ -66,6 +66,8 @@ struct State {
     acks: Option<Acks>,
     /// How long a question for metadata is held.
     held: Duration,
+    /// How long each Produce takes.
+    produce_takes: Duration,
     /// How many requests have asked for offsets.
     listed: usize,
     /// How many have asked who leads.
@@ -184,6 +186,7 @@ impl Cluster {
             unheard: 0,
             acks: None,
             held: Duration::ZERO,
+            produce_takes: Duration::ZERO,
             listed: 0,
             described: 0,
             dialled: 0,
@@ -212,6 +215,11 @@ impl Cluster {
     /// As brokers that have just started and do not know the cluster yet.
     pub(crate) fn hold_metadata(&self, held: Duration) {
         self.state.lock().unwrap().held = held;
+    }
+
+    /// As brokers that have more to do than they can.
+    pub(crate) fn slow_down(&self, produce_takes: Duration) {
+        self.state.lock().unwrap().produce_takes = produce_takes;
     }
 
     pub(crate) fn delete_topic(&self, topic: &str) {
@@ -392,6 +400,10 @@ async fn serve(
             if matches!(request, Request::Metadata(_)) {
                 let held = state.lock().unwrap().held;
                 tokio::time::sleep(held).await;
+            }
+            let takes = state.lock().unwrap().produce_takes;
+            if matches!(request, Request::Produce(_)) && !takes.is_zero() {
+                tokio::time::sleep(takes).await;
             }
             let reaction = state.lock().unwrap().react(broker, request);
             let Reaction::Answer(response) = reaction else {

@@ -43,6 +43,8 @@ pub struct PartitionCounters {
     pub append_entries_sent: u64,
     /// Those appends that had waited for room in their peer's window.
     pub appends_delayed: u64,
+    /// How often a step has left what a spare follower lacks to the next round.
+    pub waits_for_round: u64,
     /// The most entries that one of them carried.
     pub entries_per_append_max: u64,
     /// The most appends that one group had on their way to one follower at once, not yet known

@@ -550,6 +550,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let mut env = Env {
             now,
             is_wall_doubted: self.wall_clock.is_doubted(),
+            spare_follower_interval: self.config.timing.spare_follower_interval,
             store: &mut self.store,
             pool: &self.pool,
             effects: &mut self.effects,

@@ -648,7 +648,10 @@ fn shard_config(common: &Common, id: ShardId, shards: u16) -> Result<ShardConfig
         shard: id,
         shards,
         seed: common.seed ^ u64::from(id.0),
-        timing: Timing::default(),
+        timing: Timing {
+            spare_follower_interval: Duration::from_millis(common.config.node.spare_follower_ms),
+            ..Timing::default()
+        },
         peer_window_bytes: window_bytes(shards),
         controller,
         last_known_wall_ms: common.last_known_wall_ms,

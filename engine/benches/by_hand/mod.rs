@@ -273,7 +273,11 @@ fn shard_config(id: NodeId, nodes: u32) -> ShardConfig {
         shard: ShardId(0),
         shards: 1,
         seed: id.0.into(),
-        timing: Timing::default(),
+        // Time stands still, so a round would never end, and a follower's work would not be counted.
+        timing: Timing {
+            spare_follower_interval: Duration::ZERO,
+            ..Timing::default()
+        },
         peer_window_bytes: 16 << 20,
         controller: Some(controller),
         last_known_wall_ms: None,

@@ -9,6 +9,7 @@ use highwater_record::{BatchHeader, Buffer, Offset};
 
 use super::admit::control_entry;
 use super::producers::Producers;
+use super::spare::Round;
 use super::waiting::ReadPoint;
 use super::{Effects, Env, GroupState, Partition};
 use crate::io::LeaderHint;
@@ -273,6 +274,7 @@ impl Partition {
             RoleKind::Follower | RoleKind::PreCandidate => {}
         }
         self.restart_making_way();
+        self.round = Round::default();
         self.note_role(env.now.monotonic, role);
         self.waiting.leadership_lost(env.effects);
         self.waiting.wake_watchers(env.effects);

@@ -17,6 +17,7 @@ mod repair;
 mod restore;
 mod retention;
 mod send;
+mod spare;
 mod state;
 mod waiting;
 mod watches;
@@ -46,6 +47,7 @@ use preferred::GivingBack;
 use producers::Producers;
 use read::PendingRead;
 use send::SendQueue;
+use spare::Round;
 use waiting::{Queued, Waiting};
 
 /// Who asked for an operation, and what they call it.
@@ -64,6 +66,8 @@ pub(crate) struct Env<'a, S: Storage> {
     pub(crate) now: Now,
     /// Whether what the wall clock calls old is not to be believed (F30).
     pub(crate) is_wall_doubted: bool,
+    /// How long a [round](spare) lasts.
+    pub(crate) spare_follower_interval: Duration,
     pub(crate) store: &'a mut Store<S>,
     pub(crate) pool: &'a BufferPool,
     pub(crate) effects: &'a mut Effects,
@@ -139,6 +143,7 @@ pub(crate) struct Partition {
     /// consumer asks again and again until it is this partition's turn. Boxed, as most have none.
     too_large: Option<Box<(Offset, usize)>>,
     senders: BTreeMap<(NodeId, Lane), SendQueue>,
+    round: Round,
     /// What was read for a follower far behind, until consensus has said what of it to send.
     chunks: BTreeMap<NodeId, Vec<log::Entry>>,
     /// Where the next proposal of this step begins, if there was one.
@@ -183,6 +188,7 @@ impl Partition {
             next_read: 0,
             too_large: None,
             senders: BTreeMap::new(),
+            round: Round::default(),
             chunks: BTreeMap::new(),
             admitted_end: None,
             closed: restored.closed,
@@ -253,7 +259,8 @@ impl Partition {
         let election = self.raft.next_timeout().filter(|_| !is_asleep);
         let retention = self.is_leader().then_some(self.retention_due);
         let held_until = self.waiting.held_until();
-        [election, retention, held_until, self.next_giving_back()]
+        let (giving_back, round) = (self.next_giving_back(), self.next_round());
+        [election, retention, held_until, giving_back, round]
             .into_iter()
             .flatten()
             .min()

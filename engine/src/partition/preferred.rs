@@ -69,7 +69,7 @@ impl GivingBack {
 
 impl Partition {
     /// Who is to lead, if that is another.
-    fn stands_in_for(&self) -> Option<NodeId> {
+    pub(super) fn stands_in_for(&self) -> Option<NodeId> {
         let preferred = self.spec.replicas.first().copied();
         preferred.filter(|&it| it != self.raft.node() && self.group != CONTROLLER)
     }

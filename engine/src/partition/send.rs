@@ -50,6 +50,7 @@ impl Partition {
         if !self.is_leader() {
             return;
         }
+        self.advance_round(env.now.monotonic, env.spare_follower_interval);
         for at in 0..self.spec.replicas.len() {
             let to = self.spec.replicas[at];
             if to != self.raft.node() {
@@ -73,6 +74,10 @@ impl Partition {
             let in_flight = self.raft.in_flight_bytes(to);
             env.windows.hold(to, self.group, in_flight);
             match self.raft.allowance_wanted(to) {
+                Some(bytes) if self.waits_for_round(to, bytes) => {
+                    env.effects.counters.waits_for_round += 1;
+                    return;
+                }
                 Some(bytes) if env.windows.ask(to, self.group, bytes) => self.allow(env, to, bytes),
                 _ => return,
             }

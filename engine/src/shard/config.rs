@@ -45,6 +45,9 @@ pub struct Timing {
     pub election_timeout_min: Duration,
     /// Election timeouts are drawn below this.
     pub election_timeout_max: Duration,
+    /// How long small appends are gathered for a follower that the quorum does without, and so how much
+    /// longer a commit may take when one of the others stalls. Zero: all are sent everything at once.
+    pub spare_follower_interval: Duration,
 }
 
 impl Default for Timing {
@@ -53,6 +56,7 @@ impl Default for Timing {
             heartbeat_interval: Duration::from_millis(150),
             election_timeout_min: Duration::from_millis(750),
             election_timeout_max: Duration::from_millis(1_500),
+            spare_follower_interval: Duration::from_millis(5),
         }
     }
 }

@@ -109,6 +109,8 @@ pub struct Plan {
     pub segment_bytes: u64,
     /// What a shard may have on its way to one peer, in bytes: in some runs a few batches only.
     pub peer_window_bytes: u64,
+    /// How long appends are gathered for spare followers: not at all, as by default, or as long as may be.
+    pub spare_follower_interval: Duration,
     /// The topics.
     pub topics: Vec<TopicPlan>,
     /// How many groups there are beside the topics', with a replica on every node, for tests that
@@ -234,6 +236,9 @@ impl Plan {
                 0 => count(value_bytes_max) * batch_records_max,
                 _ => 16 << 20,
             },
+            spare_follower_interval: Duration::from_millis(
+                [0, 5, 100][stream(seed, "spare").usize(..3)],
+            ),
             topics: Vec::new(),
             groups: 0,
             churn: rng.u8(..3) == 0,

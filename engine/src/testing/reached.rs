@@ -114,6 +114,7 @@ pub const REACHABLE: &[&str] = &[
     "a replica learns a term without a leader",
     "all nodes are down at once",
     "an append waits for its peer's window",
+    "a spare follower waits for the next round",
     "an election is begun",
     "an election is lost",
     "records are deleted",

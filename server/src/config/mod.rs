@@ -62,6 +62,9 @@ pub struct NodeSection {
     pub scrub_bytes_per_second: u64,
     /// How long a pass over all of them takes at least, in seconds.
     pub scrub_interval_s: u64,
+    /// How long small appends are gathered for a follower that the quorum does without, in milliseconds,
+    /// 0 to 100.
+    pub spare_follower_ms: u64,
 }
 
 /// What carries the links between nodes.
@@ -192,6 +195,7 @@ impl Default for NodeSection {
             recycle_bytes: 2 << 30,
             scrub_bytes_per_second: 4 << 20,
             scrub_interval_s: 24 * 3_600,
+            spare_follower_ms: 5,
         }
     }
 }
@@ -374,6 +378,12 @@ impl Config {
                 ));
             }
         }
+        if self.node.spare_follower_ms > SPARE_FOLLOWER_MS_MAX {
+            return conflict(format!(
+                "`node.spare_follower_ms` = {} must be from 0 to {SPARE_FOLLOWER_MS_MAX}",
+                self.node.spare_follower_ms
+            ));
+        }
         let limits = &self.limits;
         if limits.memory_bytes < 4 * u64::from(limits.request_bytes) {
             return conflict(format!(
@@ -410,6 +420,9 @@ const SHARDS_MAX: u16 = 256;
 /// UDP payloads that QUIC can be told to try: from what each network must carry (RFC 9000, section
 /// 14) to what loopback does.
 const DATAGRAM_BYTES: std::ops::RangeInclusive<u16> = 1_200..=65_000;
+
+/// Less than the time between two beats.
+const SPARE_FOLLOWER_MS_MAX: u64 = 100;
 
 #[cfg(test)]
 mod tests {
@@ -466,5 +479,14 @@ mod tests {
         let config = Config::default();
         let back: Config = toml::from_str(&config.to_toml()).unwrap();
         assert_eq!(back, config);
+    }
+
+    #[test]
+    fn spare_followers_wait_for_less_than_a_beat() {
+        let mut config = Config::default();
+        for (ms, is_valid) in [(0, true), (100, true), (101, false)] {
+            config.node.spare_follower_ms = ms;
+            assert_eq!(config.validate().is_ok(), is_valid, "{ms}");
+        }
     }
 }

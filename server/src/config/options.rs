@@ -75,6 +75,13 @@ pub const OPTIONS: &[OptionDoc] = &[
         text: "Seconds that a pass of the scrubber over all sealed files takes at least.",
     },
     OptionDoc {
+        key: "node.spare_follower_ms",
+        text: "Milliseconds for which a leader gathers small appends for a follower that the quorum \
+               does without, 0 to 100. It saves that follower packets and syncs. Its copy is up to so \
+               much later, and so is a commit when one of the faster replicas stalls. 0: every \
+               follower is sent everything at once.",
+    },
+    OptionDoc {
         key: "listen.kafka",
         text: "Address and port of Kafka's protocol over TCP, and over QUIC on the same port \
                number of UDP.",

@@ -66,8 +66,8 @@ fn appends_ahead_of_their_acknowledgements_are_in_flight() {
     }
     assert_eq!(
         cluster.report(1).gauges.appends_in_flight,
-        6,
-        "to each of two"
+        3 + 1,
+        "all to one follower, and the first of the round to the spare one"
     );
     assert_eq!(partitions(&cluster, 1).appends_in_flight_max, 3, "to one");
 }

@@ -10,6 +10,7 @@ mod reads;
 mod remote;
 mod repeats;
 mod retention;
+mod spare;
 mod windows;
 
 use std::time::Duration;

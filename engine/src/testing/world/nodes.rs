@@ -142,7 +142,10 @@ impl World {
             shard,
             shards: self.plan.shards_of(id),
             seed: self.rng.u64(..),
-            timing: Timing::default(),
+            timing: Timing {
+                spare_follower_interval: self.plan.spare_follower_interval,
+                ..Timing::default()
+            },
             peer_window_bytes: self.plan.peer_window_bytes,
             controller: (shard == ShardId(0)).then_some(controller),
             last_known_wall_ms: self.nodes[&id].last_known_wall_ms,

@@ -231,6 +231,10 @@ impl World {
                 partitions.appends_delayed,
             );
             reached.add(
+                "a spare follower waits for the next round",
+                partitions.waits_for_round,
+            );
+            reached.add(
                 "leadership is given back",
                 partitions.leaderships_given_back,
             );

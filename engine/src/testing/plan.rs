@@ -109,7 +109,7 @@ pub struct Plan {
     pub segment_bytes: u64,
     /// What a shard may have on its way to one peer, in bytes: in some runs a few batches only.
     pub peer_window_bytes: u64,
-    /// How long appends are gathered for spare followers: not at all, as by default, or as long as may be.
+    /// How long appends are gathered for spare followers: zero, a node's default, or the most that it allows.
     pub spare_follower_interval: Duration,
     /// The topics.
     pub topics: Vec<TopicPlan>,

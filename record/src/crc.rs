@@ -1,6 +1,9 @@
 //! CRC-32C (Castagnoli, RFC 3720 appendix B.4): what guards Kafka's batches and our frames'
 //! bodies.
 
+#[cfg(all(target_arch = "x86_64", not(miri)))]
+pub(crate) mod fold;
+
 /// The Castagnoli polynomial without its leading term, bits reflected: the highest bit is x^0.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
@@ -17,6 +20,10 @@ static POWERS: [[u32; 256]; 8] = powers();
 /// ```
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    if let Some(crc) = fold::crc32c(bytes) {
+        return crc;
+    }
     crc_fast::crc32_iscsi(bytes)
 }
 
@@ -122,18 +129,6 @@ fn power_of_bytes(count: u64) -> u32 {
     let digits = digits.filter(|(digit, _)| *digit != 0);
     let powers = digits.map(|(digit, powers)| powers[usize::from(digit)]);
     powers.reduce(multiply).unwrap_or(ONE)
-}
-
-/// x^`exponent` modulo the polynomial, for constants.
-#[cfg(all(target_arch = "x86_64", not(miri)))]
-pub(crate) const fn power_of_x(exponent: u32) -> u32 {
-    let mut power = ONE;
-    let mut done = 0;
-    while done < exponent {
-        power = multiply(ONE >> 1, power);
-        done += 1;
-    }
-    power
 }
 
 /// The product of two polynomials, modulo the polynomial, bits reflected.

@@ -40,30 +40,13 @@ pub(super) fn copy_past_summed(to: &mut [u8], from: &[u8], crc: u32) -> u32 {
 
 #[cfg(all(target_arch = "x86_64", not(miri)))]
 mod processor {
-    use std::arch::x86_64::{
-        __m256i, _MM_HINT_T0, _mm_crc32_u8, _mm_crc32_u64, _mm_prefetch, _mm_sfence,
-        _mm256_clmulepi64_epi128, _mm256_loadu_si256, _mm256_setr_epi64x, _mm256_setzero_si256,
-        _mm256_stream_si256, _mm256_xor_si256,
-    };
+    use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch, _mm_sfence, _mm256_stream_si256};
 
-    use crate::crc::power_of_x;
-
-    /// The bytes of a register.
-    const VECTOR: usize = size_of::<__m256i>();
-
-    /// Registers that are folded side by side, so that no product waits for the one before it.
-    const LANES: usize = 4;
+    use crate::crc::fold::{Lanes, divide, fold, is_supported, load};
 
     /// Whole lines of the caches: one that is stored in part would have to be fetched after all.
     #[repr(C, align(64))]
-    struct Stride([__m256i; LANES]);
-
-    const STRIDE: usize = size_of::<Stride>();
-
-    /// What moves the first and the last 64 of 128 bits on by a stride: x^1024 and x^64 times that, less
-    /// the 33 places by which a reflected product of 64 and 32 bits stands too high in 128.
-    const FOLD: [u32; 2] = [power_of_x(1024 + 64 - 33), power_of_x(1024 - 33)];
-    const _: () = assert!(STRIDE * 8 == 1024);
+    struct Stride(Lanes);
 
     #[inline]
     pub(super) fn prefetch(byte: &u8) {
@@ -73,14 +56,11 @@ mod processor {
 
     /// Does nothing and gives nothing on processors before AMD's Zen 3 and Intel's Ice Lake.
     pub(super) fn copy_past_summed(to: &mut [u8], from: &[u8], crc: u32) -> Option<u32> {
-        let can = is_x86_feature_detected!("avx2") && is_x86_feature_detected!("vpclmulqdq");
         // SAFETY: the processor has just said that it has what the function takes.
-        can.then(|| unsafe { copy_by_strides(to, from, crc) })
+        is_supported().then(|| unsafe { copy_by_strides(to, from, crc) })
     }
 
     /// Main memory takes lines no faster than they are summed, so the sum costs nothing here.
-    ///
-    /// All strides are folded into one that leaves the same remainder, by carry-less products.
     #[target_feature(enable = "avx2,vpclmulqdq")]
     fn copy_by_strides(to: &mut [u8], from: &[u8], crc: u32) -> u32 {
         assert_eq!(to.len(), from.len(), "a copy is as long as its original");
@@ -90,51 +70,19 @@ mod processor {
         let (from_strides, from_tail) = from.split_at(size_of_val(strides));
         head.copy_from_slice(from_head);
         tail.copy_from_slice(from_tail);
-        let remainder = divide(!crc, from_head);
-        if strides.is_empty() {
-            return !divide(remainder, from_tail);
-        }
-        let [first, last] = FOLD.map(i64::from);
-        let by = _mm256_setr_epi64x(first, last, first, last);
-        let mut folded = [_mm256_setzero_si256(); LANES];
-        // A remainder goes into the first bits behind it.
-        let mut carried = _mm256_setr_epi64x(remainder.into(), 0, 0, 0);
-        for (stride, from) in strides.iter_mut().zip(from_strides.as_chunks::<STRIDE>().0) {
-            let vectors = stride.0.iter_mut().zip(from.as_chunks::<VECTOR>().0);
-            for ((to, from), folded) in vectors.zip(&mut folded) {
-                // SAFETY: `from` has the bytes of a register, which may lie anywhere.
-                let bytes = unsafe { _mm256_loadu_si256(from.as_ptr().cast()) };
+        let strides = strides.iter_mut().zip(from_strides.as_chunks().0);
+        let copied = strides.map(|(stride, from)| {
+            let lanes = load(from);
+            for (to, bytes) in stride.0.iter_mut().zip(&lanes) {
                 // SAFETY: `to` is aligned and ours alone. Such stores are not ordered with others, so
                 // nothing may touch it before the fence, and nothing does.
-                unsafe { _mm256_stream_si256(to, bytes) };
-                let first = _mm256_clmulepi64_epi128::<0x00>(*folded, by);
-                let last = _mm256_clmulepi64_epi128::<0x11>(*folded, by);
-                *folded = _mm256_xor_si256(_mm256_xor_si256(first, bytes), last);
+                unsafe { _mm256_stream_si256(to, *bytes) };
             }
-            folded[0] = _mm256_xor_si256(folded[0], carried);
-            carried = _mm256_setzero_si256();
-        }
-        // SAFETY: a register holds nothing but bytes, and the sizes are checked.
-        let folded: [u8; STRIDE] = unsafe { std::mem::transmute(folded) };
-        let crc = !divide(divide(0, &folded), from_tail);
+            lanes
+        });
+        let crc = !divide(fold(divide(!crc, from_head), copied), from_tail);
         _mm_sfence();
         crc
-    }
-
-    /// What is left of `bytes` behind a `remainder`, by the polynomial. For few of them.
-    #[target_feature(enable = "sse4.2")]
-    fn divide(remainder: u32, bytes: &[u8]) -> u32 {
-        let (words, bytes) = bytes.as_chunks();
-        let mut remainder = u64::from(remainder);
-        for word in words {
-            remainder = _mm_crc32_u64(remainder, u64::from_le_bytes(*word));
-        }
-        #[expect(clippy::cast_possible_truncation, reason = "the upper half is zero")]
-        let mut remainder = remainder as u32;
-        for byte in bytes {
-            remainder = _mm_crc32_u8(remainder, *byte);
-        }
-        remainder
     }
 }
 

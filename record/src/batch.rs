@@ -10,7 +10,7 @@ use crate::error::BatchError;
 use crate::header::{BatchHeader, total_bytes};
 use crate::layout::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES};
 use crate::limits::BatchLimits;
-use crate::record::RecordIter;
+use crate::record::{RecordIter, look_ahead};
 
 /// A whole, checked batch, lying in somebody else's bytes. Reads as its [`BatchHeader`].
 ///
@@ -273,6 +273,7 @@ impl<'a> Iterator for SplitBatches<'a> {
             Ok(total) => {
                 let (batch, rest) = self.rest.split_at_checked(total)?;
                 self.rest = rest;
+                look_ahead(rest, total);
                 Some(Ok(batch))
             }
             Err(BatchError::Truncated { .. }) => None,

@@ -11,6 +11,15 @@ const FAR_APART_BYTES: usize = 256;
 /// How many records are checked in the time that main memory takes to answer.
 const RECORDS_AHEAD: usize = 8;
 
+/// Only a record says where the next one begins, so a walk over values that it does not read waits for
+/// memory at each; and so with batches. This asks for where one of the next begins if they are as long as the last.
+#[inline]
+pub(crate) fn look_ahead(rest: &[u8], last_bytes: usize) {
+    if last_bytes >= FAR_APART_BYTES {
+        prefetch(rest, last_bytes.saturating_mul(RECORDS_AHEAD));
+    }
+}
+
 /// A header of a record: user's metadata. Keys may repeat, and the order is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header<'a> {
@@ -174,16 +183,7 @@ impl<'a> RecordIter<'a> {
                 },
             };
             latest = latest.max(Some(timestamp));
-            self.look_ahead(left - self.rest.len());
-        }
-    }
-
-    /// Only a record says where the next one begins, so a walk over values that it does not read waits for
-    /// memory at each. This asks for where one of the next begins if they are as long as the last.
-    #[inline]
-    fn look_ahead(&self, record_bytes: usize) {
-        if record_bytes >= FAR_APART_BYTES {
-            prefetch(self.rest, record_bytes.saturating_mul(RECORDS_AHEAD));
+            look_ahead(self.rest, left - self.rest.len());
         }
     }
 
@@ -327,7 +327,9 @@ impl<'a> Iterator for RecordIter<'a> {
         if self.done {
             return None;
         }
+        let left = self.rest.len();
         if let Some(record) = self.take_plain() {
+            look_ahead(self.rest, left - self.rest.len());
             return Some(Ok(record));
         }
         let next = self.advance().transpose();

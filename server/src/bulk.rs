@@ -15,11 +15,13 @@ use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
 use highwater_log::storage::MappedFiles;
-use highwater_net::kafka::{ChunkWrite, Unsent};
+use highwater_net::kafka::Unsent;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::oneshot;
+
+use crate::clients::{PIECE_BYTES, PieceWrite};
 
 /// From so many bytes on, a copy takes longer than the 75 µs to another thread and back (DESIGN.md
 /// section 7).
@@ -27,6 +29,10 @@ const BULK_BYTES: usize = 256 << 10;
 
 /// From so many bytes on, a batch is lent: each takes a system call of its own, where small ones share one.
 const LENT_BYTES: usize = 48 << 10;
+
+/// After so many bytes a connection begins no further write, and others have their turn. It is what a socket
+/// holds at most by Linux's default (`tcp_wmem`, tcp(7)).
+const TURN_BYTES: usize = 4 << 20;
 
 /// The thread. It ends when this is dropped.
 #[derive(Debug)]
@@ -99,32 +105,38 @@ impl Writer<'_> {
     }
 }
 
-impl ChunkWrite for Writer<'_> {
-    async fn write_chunks(&mut self, chunks: Vec<Bytes>) -> io::Result<()> {
+impl PieceWrite for Writer<'_> {
+    /// The thread is given all of the answer. Given a piece at a time, it and the shard would wake each other for
+    /// each MiB.
+    async fn write_piece(&mut self, chunks: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
         let mut unsent = Unsent::new(chunks);
-        while !unsent.is_empty() {
+        let behind_piece = unsent.len().saturating_sub(PIECE_BYTES);
+        while unsent.len() > behind_piece {
             self.socket.writable().await?;
             unsent = match unsent.len() < BULK_BYTES {
                 true => fill(&self.socket, unsent, None)?,
                 false => self.fill_beside(unsent).await?,
             };
         }
-        Ok(())
+        Ok(unsent.into_chunks())
     }
 }
 
-/// Writes what the socket has room for, without waiting, and gives the rest. To lend from `files` may wait for
-/// the disk.
+/// Writes what the socket has room for, for a [turn](TURN_BYTES) and without waiting, and gives the rest. To lend
+/// from `files` may wait for the disk.
 fn fill(
     socket: &OwnedWriteHalf,
     mut unsent: Unsent,
     files: Option<&MappedFiles>,
 ) -> io::Result<Unsent> {
-    while !unsent.is_empty() {
-        match write_next(socket.as_ref(), &unsent.slices(), files) {
+    let mut bytes = 0;
+    while !unsent.is_empty() && bytes < TURN_BYTES {
+        let written = match write_next(socket.as_ref(), &unsent.slices(), files) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-            written => unsent.advance(written?)?,
-        }
+            written => written?,
+        };
+        unsent.advance(written)?;
+        bytes += written;
     }
     Ok(unsent)
 }
@@ -157,6 +169,15 @@ mod tests {
 
     use super::*;
 
+    impl Writer<'_> {
+        async fn write_all(&mut self, mut chunks: Vec<Bytes>) -> io::Result<()> {
+            while !chunks.is_empty() {
+                chunks = self.write_piece(chunks).await?;
+            }
+            Ok(())
+        }
+    }
+
     async fn connection(sender: &BulkSender) -> (Writer<'_>, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap());
@@ -172,7 +193,7 @@ mod tests {
     async fn check_arrives(sender: &BulkSender, chunks: Vec<Bytes>) {
         let (mut writer, mut client) = connection(sender).await;
         let (whole, mut read) = (chunks.concat(), Vec::new());
-        let write = async move { writer.write_chunks(chunks).await };
+        let write = async move { writer.write_all(chunks).await };
         tokio::try_join!(write, client.read_to_end(&mut read)).unwrap();
         assert!(read == whole);
     }
@@ -183,9 +204,38 @@ mod tests {
         let (mut stuck, _silent) = connection(&sender).await;
         let chunks = (0..=255).map(|byte| Bytes::from(vec![byte; usize::from(byte) * 701]));
         tokio::select! {
-            ended = stuck.write_chunks(endless()) => panic!("{ended:?}"),
+            ended = stuck.write_all(endless()) => panic!("{ended:?}"),
             () = check_arrives(&sender, chunks.collect()) => {}
         }
+    }
+
+    /// What is left of three pieces after one, where a socket takes so many bytes at a time. A real one takes
+    /// what the kernel likes.
+    async fn left_of_three_pieces(at_a_time: usize) -> usize {
+        let (jobs, waiting) = mpsc::channel::<Job>();
+        let thread = thread::spawn(move || {
+            for mut job in waiting {
+                job.unsent.advance(at_a_time).unwrap();
+                job.left.send(Ok(job.unsent)).unwrap();
+            }
+        });
+        let sender = BulkSender {
+            jobs,
+            _thread: Joined(Some(thread)),
+        };
+        let (mut writer, _client) = connection(&sender).await;
+        let left = writer.write_piece(vec![vec![0; 3 * PIECE_BYTES].into()]);
+        left.await.unwrap().concat().len()
+    }
+
+    #[tokio::test]
+    async fn a_slow_client_has_to_take_one_piece_in_time_and_no_more() {
+        assert_eq!(left_of_three_pieces(PIECE_BYTES / 8).await, 2 * PIECE_BYTES);
+    }
+
+    #[tokio::test]
+    async fn a_socket_with_room_gets_several_pieces_at_once() {
+        assert_eq!(left_of_three_pieces(3 * PIECE_BYTES).await, 0);
     }
 
     #[tokio::test]
@@ -193,7 +243,7 @@ mod tests {
         let sender = BulkSender::start("bulk".to_owned(), MappedFiles::default()).unwrap();
         let (mut writer, client) = connection(&sender).await;
         drop(client);
-        writer.write_chunks(endless()).await.unwrap_err();
+        writer.write_all(endless()).await.unwrap_err();
     }
 
     struct Mapped(Arc<dyn Mapping>);
@@ -251,7 +301,7 @@ mod tests {
             file.write_all_at(&[9], 0)?;
             client.read_exact(&mut read).await
         };
-        tokio::try_join!(writer.write_chunks(vec![batch]), change_and_read).unwrap();
+        tokio::try_join!(writer.write_all(vec![batch]), change_and_read).unwrap();
         let is_changed = read[0] == 9;
         assert_eq!(is_changed, directory.bypasses_page_cache());
     }
@@ -264,7 +314,7 @@ mod tests {
         };
         check_arrives(&without, vec![vec![1; BULK_BYTES - 1].into()]).await;
         let (mut writer, _client) = connection(&without).await;
-        let large = writer.write_chunks(vec![vec![1; BULK_BYTES].into()]);
+        let large = writer.write_all(vec![vec![1; BULK_BYTES].into()]);
         assert_eq!(large.await.unwrap_err().kind(), io::ErrorKind::Other);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_engine::kafka::REQUESTS_IN_FLIGHT_MAX;
 use highwater_engine::{ConnId, Input};
-use highwater_net::kafka::{BufferRead, ChunkWrite, FrameReader, ReadLimits, RequestMemory};
+use highwater_net::kafka::{
+    BufferRead, ChunkWrite, FrameReader, QuicWriter, ReadLimits, RequestMemory,
+};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
@@ -18,7 +21,22 @@ const PRESSURE_RETRY: Duration = Duration::from_millis(1);
 
 /// An answer goes out in pieces of so many bytes, each of which its client must take in time: one
 /// that is slow gets its answer, one that does not read gives back what it holds.
-const PIECE_BYTES_MAX: usize = 1 << 20;
+pub(crate) const PIECE_BYTES: usize = 1 << 20;
+
+/// The sending side of a client's connection.
+pub(crate) trait PieceWrite {
+    /// Writes a [piece](PIECE_BYTES) of an answer, or all if that is less, and gives the rest. It may write
+    /// more, but waits for the client to take no more.
+    async fn write_piece(&mut self, chunks: Vec<Bytes>) -> io::Result<Vec<Bytes>>;
+}
+
+impl PieceWrite for QuicWriter {
+    async fn write_piece(&mut self, mut chunks: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
+        let rest = cut(&mut chunks);
+        self.write_chunks(chunks).await?;
+        Ok(rest)
+    }
+}
 
 /// A shard's thread, as its connections see it.
 pub(crate) trait Host {
@@ -98,7 +116,7 @@ pub(crate) async fn serve<R, W>(
     from: SocketAddr,
 ) where
     R: BufferRead,
-    W: ChunkWrite,
+    W: PieceWrite,
 {
     let conn = clients.number();
     let (answers, waiting) = mpsc::unbounded_channel();
@@ -145,7 +163,7 @@ async fn read_requests<R: BufferRead>(
     }
 }
 
-async fn write_answers<W: ChunkWrite>(
+async fn write_answers<W: PieceWrite>(
     mut stream: W,
     mut waiting: mpsc::UnboundedReceiver<Answer>,
     in_flight: &InFlight,
@@ -154,17 +172,12 @@ async fn write_answers<W: ChunkWrite>(
     while let Some(answer) = waiting.recv().await {
         match answer {
             Answer::Chunks(mut chunks) => {
-                loop {
-                    let rest = cut(&mut chunks);
-                    match timeout(patience, stream.write_chunks(chunks)).await {
-                        Ok(Ok(())) => {}
+                while !chunks.is_empty() {
+                    chunks = match timeout(patience, stream.write_piece(chunks)).await {
+                        Ok(Ok(rest)) => rest,
                         Ok(Err(error)) => return error.to_string(),
                         Err(_) => return format!("it read too little in {patience:?}"),
-                    }
-                    if rest.is_empty() {
-                        break;
-                    }
-                    chunks = rest;
+                    };
                 }
                 in_flight.count.set(in_flight.count.get() - 1);
                 in_flight.changed.notify_one();
@@ -175,10 +188,10 @@ async fn write_answers<W: ChunkWrite>(
     "the node stops".to_owned()
 }
 
-/// Leaves of an answer what a piece may have, [`PIECE_BYTES_MAX`], and gives the rest, without a
+/// Leaves of an answer what a piece may have, [`PIECE_BYTES`], and gives the rest, without a
 /// copy. Most answers are one piece: they stay as they are.
 fn cut(chunks: &mut Vec<Bytes>) -> Vec<Bytes> {
-    let mut room = PIECE_BYTES_MAX;
+    let mut room = PIECE_BYTES;
     for (number, chunk) in chunks.iter_mut().enumerate() {
         if chunk.len() > room {
             let rest = chunk.split_off(room);
@@ -215,7 +228,7 @@ mod tests {
 
     #[test]
     fn answers_are_cut_where_a_piece_is_full() {
-        const MAX: usize = PIECE_BYTES_MAX;
+        const MAX: usize = PIECE_BYTES;
         check(&[], &[0]);
         check(&[10, 0, 20], &[30]);
         check(&[MAX], &[MAX]);

@@ -279,6 +279,12 @@ impl Unsent {
         self.chunks.is_empty()
     }
 
+    /// The chunks that are left.
+    #[must_use]
+    pub fn into_chunks(self) -> Vec<Bytes> {
+        self.chunks.into()
+    }
+
     /// What to hand to the next writev(2): the first chunks, each whole.
     #[must_use]
     pub fn slices(&self) -> Vec<IoSlice<'_>> {

@@ -36,6 +36,8 @@ class Load:
     seconds: float
     rate: int | None = None
     linger_ms: float = 1
+    # Without a rate.
+    batch_bytes: int = 1 << 20
 
 
 def last_line(text: str) -> dict:
@@ -100,7 +102,7 @@ def produce_flags(load: Load) -> list:
     flags = ["--record-bytes", load.record_bytes, "--warm-up", load.warm_up, "--seconds", load.seconds,
              "--memory-bytes", 16 << 20]
     if load.rate is None:
-        return [*flags, "--producers", load.producers, "--batch-bytes", 1 << 20, "--linger-ms", 5]
+        return [*flags, "--producers", load.producers, "--batch-bytes", load.batch_bytes, "--linger-ms", 5]
     return [*flags, "--rate", load.rate, "--producers", 1, "--batch-bytes", 256 << 10, "--linger-ms", load.linger_ms]
 
 

@@ -97,6 +97,10 @@ class Builds(unittest.TestCase):
         self.assertIn("200 [100-300]", rows[0])
         self.assertIn("5.00 [5.00-5.00]", rows[1])
 
+    def test_ratios_are_of_each_turn_and_not_of_the_medians(self):
+        figures = {"a": [report(it, server=0) for it in (100, 200, 900)], "b": [report(it) for it in (200, 400, 300)]}
+        self.assertRegex(builds.table(figures)[-1], r"^b / a +2\.00 \[0\.33-2\.00\] +- ")
+
     def test_one_name_cannot_mean_two(self):
         for words in (["a=/bin/sh"], ["a=/bin/sh", "a=/bin/true"], ["a=/bin/sh", "b"], ["a=/bin/sh", "b=/none"]):
             with contextlib.redirect_stderr(io.StringIO()) as said, self.assertRaises(SystemExit):

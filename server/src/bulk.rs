@@ -7,14 +7,14 @@
 //! Only the copy is done there. It is the connection's task that waits for room in a socket, so a client
 //! that does not read holds up no other.
 //!
-//! Large batches of mapped files are not copied at all: the socket borrows their pages ([`MappedFiles`]).
+//! Batches of mapped files are not copied at all, unless they are tiny: the socket borrows their pages ([`Lender`]).
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
-use highwater_log::storage::MappedFiles;
+use highwater_log::storage::{Lender, MappedFiles};
 use highwater_net::kafka::Unsent;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -26,9 +26,6 @@ use crate::clients::{PIECE_BYTES, PieceWrite};
 /// From so many bytes on, a copy takes longer than the 75 µs to another thread and back (DESIGN.md
 /// section 7).
 const BULK_BYTES: usize = 256 << 10;
-
-/// From so many bytes on, a batch is lent: each takes a system call of its own, where small ones share one.
-const LENT_BYTES: usize = 48 << 10;
 
 /// After so many bytes a connection begins no further write, and others have their turn. It is what a socket
 /// holds at most by Linux's default (`tcp_wmem`, tcp(7)).
@@ -64,9 +61,14 @@ impl BulkSender {
     pub(crate) fn start(name: String, files: MappedFiles) -> io::Result<Self> {
         let (jobs, waiting) = mpsc::channel::<Job>();
         let thread = thread::Builder::new().name(name).spawn(move || {
+            let mut lender = Lender::new(files);
             for job in waiting {
+                let socket: &TcpStream = (*job.socket).as_ref();
+                let left = fill(job.unsent, |chunks| {
+                    socket.try_io(Interest::WRITABLE, || lender.write(socket, chunks))
+                });
                 // The connection may have ended.
-                let _ = job.left.send(fill(&job.socket, job.unsent, Some(&files)));
+                let _ = job.left.send(left);
             }
         })?;
         Ok(Self {
@@ -114,7 +116,7 @@ impl PieceWrite for Writer<'_> {
         while unsent.len() > behind_piece {
             self.socket.writable().await?;
             unsent = match unsent.len() < BULK_BYTES {
-                true => fill(&self.socket, unsent, None)?,
+                true => fill(unsent, |chunks| self.socket.try_write_vectored(chunks))?,
                 false => self.fill_beside(unsent).await?,
             };
         }
@@ -122,16 +124,14 @@ impl PieceWrite for Writer<'_> {
     }
 }
 
-/// Writes what the socket has room for, for a [turn](TURN_BYTES) and without waiting, and gives the rest. To lend
-/// from `files` may wait for the disk.
+/// Writes what a socket has room for, a [turn](TURN_BYTES) of it, and gives the rest.
 fn fill(
-    socket: &OwnedWriteHalf,
     mut unsent: Unsent,
-    files: Option<&MappedFiles>,
+    mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
 ) -> io::Result<Unsent> {
     let mut bytes = 0;
     while !unsent.is_empty() && bytes < TURN_BYTES {
-        let written = match write_next(socket.as_ref(), &unsent.slices(), files) {
+        let written = match write(&unsent.slices()) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
             written => written?,
         };
@@ -139,21 +139,6 @@ fn fill(
         bytes += written;
     }
     Ok(unsent)
-}
-
-/// One system call: lends the first chunk, or copies those before the first that can be lent.
-fn write_next(
-    socket: &TcpStream,
-    chunks: &[IoSlice<'_>],
-    files: Option<&MappedFiles>,
-) -> io::Result<usize> {
-    let large = chunks.iter().enumerate();
-    let mut large = large.filter(|(_, chunk)| chunk.len() >= LENT_BYTES);
-    match large.find_map(|(at, chunk)| Some((at, files?.find(chunk)?))) {
-        Some((0, span)) => socket.try_io(Interest::WRITABLE, || span.send(socket)),
-        Some((at, _)) => socket.try_write_vectored(&chunks[..at]),
-        None => socket.try_write_vectored(chunks),
-    }
 }
 
 #[cfg(test)]
@@ -238,6 +223,12 @@ mod tests {
         assert_eq!(left_of_three_pieces(3 * PIECE_BYTES).await, 0);
     }
 
+    #[test]
+    fn a_socket_that_is_never_full_leaves_the_thread_to_others() {
+        let left = fill(Unsent::new(endless()), |chunks| Ok(chunks[0].len())).unwrap();
+        assert_eq!(Unsent::new(endless()).len() - left.len(), TURN_BYTES);
+    }
+
     #[tokio::test]
     async fn a_client_that_is_gone_is_an_error() {
         let sender = BulkSender::start("bulk".to_owned(), MappedFiles::default()).unwrap();
@@ -285,10 +276,10 @@ mod tests {
 
     /// Shown by what never happens to a sealed file: it is changed while the socket has its bytes.
     #[tokio::test]
-    async fn a_large_batch_of_a_file_is_not_copied() {
+    async fn batches_of_a_file_are_not_copied() {
         let folder = tempfile::tempdir().unwrap();
         let directory = DataDirectory::create(folder.path()).unwrap();
-        let batch = mapped(&directory).slice(..BULK_BYTES);
+        let batch = mapped(&directory).slice(..BULK_BYTES / 16);
         let sender =
             BulkSender::start("bulk".to_owned(), directory.mapped_files().clone()).unwrap();
         let (mut writer, mut client) = connection(&sender).await;
@@ -301,7 +292,7 @@ mod tests {
             file.write_all_at(&[9], 0)?;
             client.read_exact(&mut read).await
         };
-        tokio::try_join!(writer.write_all(vec![batch]), change_and_read).unwrap();
+        tokio::try_join!(writer.write_all(vec![batch; 16]), change_and_read).unwrap();
         let is_changed = read[0] == 9;
         assert_eq!(is_changed, directory.bypasses_page_cache());
     }

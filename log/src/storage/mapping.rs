@@ -53,9 +53,9 @@ impl SealedMapping {
         })
     }
 
-    /// Lets sockets borrow the pages of `file`, which this is the mapping of.
-    pub(super) fn lend(&mut self, file: OwnedFd, files: &MappedFiles) {
-        self.listed = Some(files.add(&self.map, file));
+    /// Lets sockets borrow its pages.
+    pub(super) fn lend(&mut self, files: &MappedFiles) {
+        self.listed = Some(files.add(&self.map));
     }
 
     fn advise(&self, advice: Advice, offset: usize, len: usize) -> Result<(), StorageError> {

@@ -42,7 +42,7 @@ pub use error::{OpenError, StorageError};
 pub use faults::{FaultControl, FaultCounts, Faults};
 pub use faulty::FaultyStorage;
 pub(crate) use lending::LARGE_FILE_BYTES;
-pub use lending::{FileSpan, MappedFiles};
+pub use lending::{Lender, MappedFiles};
 pub use memory::{
     ChangeId, CrashImages, Granularity, Keep, MemoryDisk, MemoryStorage, PendingChange,
     PendingKind, SECTOR,

@@ -507,7 +507,7 @@ impl System {
         let mappable = check::mappable(&path, len)?;
         let mut mapping = SealedMapping::new(path, &fd, mappable)?;
         if self.direct && self.directory.bypasses_page_cache() && len >= LARGE_FILE_BYTES {
-            mapping.lend(fd, self.directory.mapped_files());
+            mapping.lend(self.directory.mapped_files());
         }
         Ok(Answer::Other(Output::Mapped(Arc::new(mapping))))
     }

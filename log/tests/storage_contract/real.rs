@@ -1,13 +1,13 @@
 //! What only storages on a real file system must do.
 
-use std::io::Read;
+use std::io::{IoSlice, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use highwater_log::storage::{
-    Access, Choice, DataDirectory, FileId, Op, OpenError, Output, PortableStorage, Preparation,
-    RealStorage, Storage, StorageError, Token,
+    Access, Choice, DataDirectory, FileId, Lender, Op, OpenError, Output, PortableStorage,
+    Preparation, RealStorage, Storage, StorageError, Token,
 };
 use highwater_record::{Budget, Buffer, BufferPool};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -328,15 +328,15 @@ fn only_large_files_that_are_written_directly_are_lent() {
     file_of(&mut disk, "large", 16);
     file_of(&mut disk, "small", 15);
     let (large, small) = (disk.map("large"), disk.map("small"));
-    let is_lent = files.find(large.bytes()).is_some();
+    let is_lent = files.contains(large.bytes());
     assert_eq!(is_lent, directory.bypasses_page_cache());
-    assert!(files.find(small.bytes()).is_none());
-    assert!(files.find(&[0; 100]).is_none());
+    assert!(!files.contains(small.bytes()));
+    assert!(!files.contains(&[0; 100]));
 
     let pool = BufferPool::new(Budget::new(1 << 20), directory.alignment());
     let buffered = PortableStorage::buffered(directory.clone(), pool).expect("threads are left");
     let mapping = Driver::new(Box::new(buffered)).map("large");
-    assert!(files.find(mapping.bytes()).is_none());
+    assert!(!files.contains(mapping.bytes()));
 }
 
 /// What a later life does that recycles the file, and knows nothing of the socket.
@@ -351,11 +351,12 @@ fn a_direct_write_leaves_lent_pages_as_they_are() {
     let file = file_of(&mut disk, "a", 16);
     let mapping = disk.map("a");
     let (sending, mut receiving) = UnixStream::pair().expect("descriptors are left");
-    let span = directory.mapped_files().find(&mapping.bytes()[77..10_077]);
-    assert_eq!(span.expect("it is lent").send(sending).ok(), Some(10_000));
+    let chunks = [IoSlice::new(&mapping.bytes()[77..10_077]); 5];
+    let mut lender = Lender::new(directory.mapped_files().clone());
+    assert_eq!(lender.write(sending, &chunks).ok(), Some(50_000));
     drop(mapping);
     disk.write(file, 0, &disk.blocks(4, 2));
     let mut received = Vec::new();
     receiving.read_to_end(&mut received).expect("it was sent");
-    assert!(received == disk.blocks(4, 1)[77..10_077]);
+    assert!(received == disk.blocks(4, 1)[77..10_077].repeat(5));
 }

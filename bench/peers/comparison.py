@@ -15,6 +15,9 @@ from report import Results, ratio_table, table
 SYNC_PATIENCE_S = 300
 # What a server may keep behind a deleted topic: its own logs, and files that it prepares.
 LEFT_BYTES_MAX = 128 << 20
+# For how many runs' time steady files are filled. New blocks are slower, so a run would have used up what as long a
+# filling has written before its counted seconds end. The bare path begins its files again instead.
+FILLING_RUNS = 2
 
 
 class Comparison:
@@ -68,8 +71,8 @@ class Comparison:
     def _turn(self, number: int, names: list[str], site: Callable) -> None:
         try:
             with self._watch_kafka(names), site() as drivers:
-                self._condition(names, drivers)
                 for name in names if number % 2 == 0 else reversed(names):
+                    self._condition(name, drivers[name])
                     self._cells(number, name, drivers[name])
         except Unavailable as error:
             self._absent(names, error)
@@ -77,17 +80,17 @@ class Comparison:
             for name in names:
                 self._note(number, name, "turn", error)
 
-    def _condition(self, names: list[str], drivers: dict) -> None:
-        """Steady files are those of topics that were there before. Only Highwater recycles."""
-        if self.options.files == "fresh" or names[0] not in OURS:
+    def _condition(self, name: str, driver: KafkaDriver) -> None:
+        """Steady files are those of a topic that was there before. Only Highwater recycles, and not what readers
+        have mapped: so each of its columns needs this."""
+        if self.options.files == "fresh" or name not in OURS:
             return
-        for producers in (self.load.producers, 1):
-            topic, driver = f"before-{producers}", drivers[names[0]]
-            driver.prepare(topic, self.load)
-            rate = self.options.rate if producers == 1 else None
-            driver.produce(topic, dataclasses.replace(self.load, rate=rate))
-            driver.remove(topic)
-            wait_for("the files of a deleted topic to be kept", driver.site.is_empty)
+        self.topics += 1
+        topic, seconds = f"before-{self.topics}", FILLING_RUNS * (self.load.warm_up + self.load.seconds)
+        driver.prepare(topic, self.load)
+        driver.produce(topic, dataclasses.replace(self.load, warm_up=0, seconds=seconds))
+        driver.remove(topic)
+        wait_for("the files of a deleted topic to be kept", driver.site.is_empty)
 
     @contextlib.contextmanager
     def _watch_kafka(self, names: list[str]) -> Iterator[None]:

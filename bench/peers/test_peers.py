@@ -297,10 +297,10 @@ class Turns(unittest.TestCase):
         raise Unavailable("no mvn here")
         yield
 
-    def compare(self, *names: str, runs: int = 1) -> Comparison:
+    def compare(self, *names: str, runs: int = 1, files: str = "fresh") -> Comparison:
         options = argparse.Namespace(only=names, runs=runs, rate=20_000, record_bytes=1_024, partitions=6,
                                      producers=4, warm_up=1.0, seconds=3.0, linger_ms=0.25, kafka_linger_ms=1,
-                                     files="fresh", binary="highwater", dir=self.folder)
+                                     files=files, binary="highwater", dir=self.folder)
         comparison = Comparison(options)
         comparison.measure()
         return comparison
@@ -309,6 +309,12 @@ class Turns(unittest.TestCase):
         self.compare("highwater tcp", "highwater quic", "nats r1", runs=2)
         once = [name for pair in zip(self.order[::2], self.order[1::2]) for name in set(pair)]
         self.assertEqual(once, ["highwater tcp", "highwater quic", "nats r1", "nats r1", "highwater quic", "highwater tcp"])
+
+    def test_steady_files_are_filled_for_longer_than_a_run_and_for_each_of_ours(self):
+        self.compare(*peers.OURS, "nats r1", files="steady")
+        for name, expected in (("highwater tcp", [8, 4, 4]), ("highwater quic", [8, 4, 4]), ("nats r1", [4, 4])):
+            sent = [call.args[1] for call in self.drivers[name].produce.call_args_list]
+            self.assertEqual([load.warm_up + load.seconds for load in sent], expected, name)
 
     def test_who_cannot_be_had_is_said_and_the_others_are_measured(self):
         results = self.compare("highwater tcp", "kafka", "kafka synced").results

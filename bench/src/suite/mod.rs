@@ -288,7 +288,10 @@ pub async fn run(
     };
     let shape = suite.shape();
     if suite.files == Files::Steady {
-        measured.run(shape, Goal::Produce).await?;
+        // Twice as long as a run: new blocks are slower, and that would run out of written ones.
+        let warm_up = 2 * shape.warm_up + suite.duration;
+        let filling = Shape { warm_up, ..shape };
+        measured.run(filling, Goal::Produce).await?;
     }
     measured.throughput(shape, nodes, &mut show).await?;
     for &rate in &suite.rates {

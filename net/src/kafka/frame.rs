@@ -255,6 +255,8 @@ pub async fn write_chunks<W: AsyncWrite + Unpin>(
 pub struct Unsent {
     /// None is empty.
     chunks: VecDeque<Bytes>,
+    /// Of all of them. It is asked for at each write, and an answer may have a chunk for each record.
+    bytes: usize,
 }
 
 impl Unsent {
@@ -263,6 +265,7 @@ impl Unsent {
     pub fn new(mut chunks: Vec<Bytes>) -> Self {
         chunks.retain(|chunk| !chunk.is_empty());
         Self {
+            bytes: chunks.iter().map(Bytes::len).sum(),
             chunks: chunks.into(),
         }
     }
@@ -270,7 +273,7 @@ impl Unsent {
     /// How many bytes are left.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.chunks.iter().map(Bytes::len).sum()
+        self.bytes
     }
 
     /// Whether all is written.
@@ -300,6 +303,7 @@ impl Unsent {
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
+        self.bytes = self.bytes.saturating_sub(written);
         while let Some(chunk) = self.chunks.front_mut() {
             if chunk.len() > written {
                 chunk.advance(written);

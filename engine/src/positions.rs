@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use highwater_consensus as consensus;
 use highwater_log as log;
-use highwater_record::{Buffer, LeaderEpoch, Offset};
+use highwater_record::{Buffer, LeaderEpoch, Offset, shrink_if_sparse};
 
 /// The largest index that is believed from a peer or a disk: there is room for arithmetic above.
 pub(crate) const INDEX_MAX: u64 = 1 << 62;
@@ -295,6 +295,7 @@ impl Positions {
             advance.log_start = end.log_start.or(advance.log_start);
             self.ends.pop_front();
         }
+        shrink_if_sparse(&mut self.ends);
         if mutant!(HighWatermarkIsEnd) {
             self.high_watermark = self.end_offset;
         }

@@ -29,7 +29,7 @@ mod region;
 mod stamp;
 mod varint;
 
-pub use allocator::let_allocator_keep;
+pub use allocator::{let_allocator_keep, shrink_if_sparse};
 pub use batch::{RecordBatch, Records, SplitBatches, split_buffer};
 pub use budget::{Budget, BudgetExhausted, Charge};
 pub use buffer::{

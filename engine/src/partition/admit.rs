@@ -5,7 +5,7 @@ use highwater_log::storage::Storage;
 use highwater_log::{self as log, NewEntry};
 use highwater_record::{
     BATCH_PREFIX_BYTES, BatchHeader, Buffer, LeaderEpoch, Offset, body_crc, crc32c,
-    set_log_append_time, stamp,
+    set_log_append_time, shrink_if_sparse, stamp,
 };
 
 use super::waiting::{Proposal, Queued, ReadPoint};
@@ -69,6 +69,7 @@ impl Partition {
             }
             self.queued_bytes -= bytes;
         }
+        shrink_if_sparse(&mut self.queued);
         acted
     }
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use highwater_consensus::LogIndex;
-use highwater_record::{BatchHeader, Offset};
+use highwater_record::{BatchHeader, Offset, shrink_if_sparse};
 
 use crate::producer_state::{
     ProducerCount, ProducerError, ProducerFacts, ProducerSnapshotError, ProducerStates, Verdict,
@@ -233,6 +233,7 @@ impl Producers {
             let batch = self.tail.pop_front().expect("there is a front");
             batch.tell(&mut self.committed);
         }
+        shrink_if_sparse(&mut self.tail);
         self.at = self.at.max(index);
     }
 

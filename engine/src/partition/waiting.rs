@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use highwater_consensus::{LogIndex, ReadId};
-use highwater_record::{Buffer, LeaderEpoch, Offset};
+use highwater_record::{Buffer, LeaderEpoch, Offset, shrink_if_sparse};
 
 use super::watches::Watches;
 use super::{Effects, Origin};
@@ -122,6 +122,7 @@ impl Waiting {
                 effects.done.push((origin, Ok(front.outcome)));
             }
         }
+        shrink_if_sparse(&mut self.uncommitted);
         while let Some(entry) = self.duplicates.first_entry() {
             if *entry.key() > high_watermark {
                 break;

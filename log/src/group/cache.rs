@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use highwater_record::{Buffer, Offset};
+use highwater_record::{Buffer, Offset, shrink_if_sparse};
 
 use crate::entry::Entry;
 use crate::ids::LogIndex;
@@ -80,6 +80,7 @@ impl EntryCache {
         {
             self.entries.pop_back();
         }
+        shrink_if_sparse(&mut self.entries);
     }
 
     /// Forgets entries up to and with `last`.
@@ -91,6 +92,7 @@ impl EntryCache {
         {
             self.entries.pop_front();
         }
+        shrink_if_sparse(&mut self.entries);
     }
 
     fn place(&self, index: LogIndex) -> Option<usize> {

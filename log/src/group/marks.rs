@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use highwater_record::Offset;
+use highwater_record::{Offset, shrink_if_sparse};
 
 use crate::entry::Position;
 use crate::ids::{Chain, EntryId, LogIndex, Term};
@@ -86,6 +86,7 @@ impl Marks {
         let begun = self.run_at(index).unwrap_or(0);
         self.runs.drain(..begun);
         self.runs[0].forget_below(index);
+        shrink_if_sparse(&mut self.runs[0].marks);
     }
 
     /// The run that holds an entry, or ends before it.

@@ -45,6 +45,8 @@ pub(crate) struct Window<'a, R> {
     source: &'a mut R,
     start: u64,
     bytes: Buffer,
+    /// How much is read at a time at least, in bytes.
+    least: usize,
 }
 
 impl<'a, R: ReadAt> Window<'a, R> {
@@ -53,6 +55,7 @@ impl<'a, R: ReadAt> Window<'a, R> {
             source,
             start: 0,
             bytes: Buffer::new(),
+            least: WINDOW,
         }
     }
 
@@ -91,7 +94,7 @@ impl<'a, R: ReadAt> Window<'a, R> {
         let wanted = (lead + len).next_multiple_of(align);
         self.bytes = self
             .source
-            .read_at(start, wanted.max(WINDOW.next_multiple_of(align)))?;
+            .read_at(start, wanted.max(self.least.next_multiple_of(align)))?;
         self.start = start;
         Ok(())
     }
@@ -148,7 +151,10 @@ pub(crate) fn scan_begin<R: ReadAt>(
     of: &FramesOf,
     len: u64,
 ) -> Result<Option<Begin>, ScanError> {
-    Scanner::new(source, of, len).begin()
+    let mut scanner = Scanner::new(source, of, len);
+    // A start does this for every sealed file.
+    scanner.window.least = HEADER_LEN;
+    scanner.begin()
 }
 
 struct Scanner<'a, R> {

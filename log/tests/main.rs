@@ -20,5 +20,6 @@ mod repair;
 mod sealing;
 mod shards;
 mod shortages;
+mod start;
 mod store;
 mod torn_tail;

@@ -158,6 +158,7 @@ impl Group {
             sequence: 0,
             hard: crate::entry::HardState::default(),
             position: None,
+            commit: LogIndex::ZERO,
             quarantine: None,
             dropped: false,
         };
@@ -452,7 +453,15 @@ impl Group {
         if self.record.quarantine.is_none() {
             self.record.position = self.position;
         }
+        self.record.commit = self.durable_commit();
         self.record
+    }
+
+    /// Through where the entries on the disk are known to be committed. Behind the synced position the disk
+    /// may still have others, which a cut or a base is about to hide.
+    pub(crate) fn durable_commit(&self) -> LogIndex {
+        let position = self.position.filter(|_| self.record.quarantine.is_none());
+        position.map_or(LogIndex::ZERO, |synced| synced.index.min(self.commit))
     }
 
     /// The replica has rejoined: what was kept is unlinked.

@@ -82,15 +82,21 @@ impl Script {
             state: Buffer::from(b"state".to_vec()),
         };
         let write = self.node.base(GROUP, base);
+        self.model.commit = start.before.index;
         self.model.log.start = start;
         self.model.log.entries.clear();
         self.model.log_start = start.offset;
         self.model.note_log(write);
     }
 
+    fn commit(&mut self, through: LogIndex) {
+        self.node.store.commit(GROUP, through);
+        self.model.commit = through;
+    }
+
     fn seal(&mut self) {
         let last = self.node.last(GROUP).index;
-        self.node.store.commit(GROUP, last);
+        self.commit(last);
         let events = std::mem::take(&mut self.node.events);
         for event in events {
             if let Event::Closed { sequence, .. } = event {
@@ -106,7 +112,7 @@ impl Script {
     /// Has sealed what is closed and committed.
     fn seal_committed(&mut self, commit: u64) {
         let at = LogIndex(commit);
-        self.node.store.commit(GROUP, at);
+        self.commit(at);
         let is_due = |event: &mut Event| matches!(event, Event::Closed { last, .. } if *last <= at);
         for event in self.node.events.extract_if(.., is_due) {
             if let Event::Closed { sequence, .. } = event {

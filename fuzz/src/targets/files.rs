@@ -194,6 +194,7 @@ fn journal(script: &mut Script<'_>) -> Vec<u8> {
                 vote: None,
             },
             position: None,
+            commit: LogIndex::ZERO,
             quarantine: None,
             dropped: script.u8() == 1,
         };

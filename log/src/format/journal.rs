@@ -5,8 +5,8 @@ use super::{BLOCK_MAX, FormatFault, check_version};
 use crate::entry::HardState;
 use crate::ids::{GroupId, Incarnation, LogIndex, NodeId, Sequence, Term};
 
-/// The version of journal units that this program writes.
-pub const JOURNAL_VERSION: u16 = 1;
+/// The newest version of journal units: that of those with a [`commit`](GroupRecord::commit) in a record.
+pub const JOURNAL_VERSION: u16 = 2;
 
 /// The length of a unit's header, and of a record, in bytes.
 pub const RECORD_LEN: usize = 64;
@@ -50,6 +50,8 @@ pub struct GroupRecord {
     pub hard: HardState,
     /// Through where its log is synced.
     pub position: Option<SyncedPosition>,
+    /// Through where it is known to be committed, too; no further than `position`, and 0 in quarantine.
+    pub commit: LogIndex,
     /// Whether its log has holes.
     pub quarantine: Option<QuarantineRecord>,
     /// Whether the group was dropped.
@@ -67,7 +69,7 @@ impl GroupRecord {
         bytes.put_u64(self.position.map_or(0, |at| at.sequence.0));
         bytes.put_u64(self.position.map_or(0, |at| at.index.0));
         bytes.put_u64(self.quarantine.map_or(0, |hole| hole.first.0));
-        bytes.put_u64(0);
+        bytes.put_u64(self.commit.0);
     }
 
     fn flags(&self) -> u32 {
@@ -97,8 +99,8 @@ impl GroupRecord {
             first: LogIndex(reader.u64()?),
             reaches_end: flags & FLAG_REACHES_END != 0,
         };
-        reader.zeros(8)?;
-        if flags & !FLAGS != 0 {
+        let commit = LogIndex(reader.u64()?);
+        if flags & !FLAGS != 0 || commit > position.index {
             return None;
         }
         Some(GroupRecord {
@@ -109,6 +111,7 @@ impl GroupRecord {
                 vote: (flags & FLAG_VOTE != 0).then_some(vote),
             },
             position: (flags & FLAG_POSITION != 0).then_some(position),
+            commit,
             quarantine: (flags & FLAG_QUARANTINE != 0).then_some(quarantine),
             dropped: flags & FLAG_DROPPED != 0,
         })
@@ -161,7 +164,8 @@ impl Unit {
         let mut bytes = Vec::with_capacity(len);
         bytes.put_u32(0);
         bytes.put(&MAGIC);
-        bytes.put_u16(JOURNAL_VERSION);
+        let has_commit = records.iter().any(|it| it.commit > LogIndex::ZERO);
+        bytes.put_u16(if has_commit { JOURNAL_VERSION } else { 1 });
         bytes.put_u8(if header.checkpoint { 1 } else { 2 });
         bytes.put_u8(u8::from(header.promises_lost));
         bytes.put_u32(header.shard);
@@ -278,6 +282,7 @@ mod tests {
                 sequence: Sequence(10),
                 index: LogIndex(11),
             }),
+            commit: LogIndex::ZERO,
             quarantine: Some(QuarantineRecord {
                 first: LogIndex(12),
                 reaches_end: true,
@@ -314,6 +319,21 @@ mod tests {
         }
         expected.resize(512, 0);
         assert_eq!(Unit::encode(&header(), &[record()], 512), expected);
+    }
+
+    #[test]
+    fn a_commit_makes_version_2_and_is_not_beyond_what_is_synced() {
+        let committed = |index| GroupRecord {
+            commit: LogIndex(index),
+            quarantine: None,
+            ..record()
+        };
+        let bytes = Unit::encode(&header(), &[committed(11)], 512);
+        assert_eq!(bytes[8], 2);
+        assert_eq!(bytes[RECORD_LEN + 56..][..8], 11_u64.to_le_bytes());
+        assert_eq!(Unit::decode(&bytes).unwrap().records, [committed(11)]);
+        let beyond = Unit::encode(&header(), &[committed(12)], 512);
+        assert_eq!(Unit::decode(&beyond), Err(FormatFault::Bad));
     }
 
     #[test]
@@ -364,11 +384,11 @@ mod tests {
     #[test]
     fn a_newer_version_is_refused_by_name() {
         let mut bytes = Unit::encode(&header(), &[], 512);
-        bytes[8] = 2;
+        bytes[8] = 3;
         seal_front_crc(&mut bytes);
         assert_eq!(
             Unit::decode(&bytes),
-            Err(FormatFault::Newer { found: 2, known: 1 })
+            Err(FormatFault::Newer { found: 3, known: 2 })
         );
     }
 }

@@ -288,6 +288,7 @@ mod tests {
                 vote: None,
             },
             position: None,
+            commit: crate::ids::LogIndex::ZERO,
             quarantine: None,
             dropped: false,
         }

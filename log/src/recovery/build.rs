@@ -33,6 +33,9 @@ pub struct RecoveredGroup {
     pub last: EntryId,
     /// The offset behind it.
     pub end_offset: Offset,
+    /// Through where its entries are known to be [committed](crate::Store::commit), so that they are never
+    /// cut. Its owner may have known more; 0 in quarantine.
+    pub commit: LogIndex,
     /// Its epoch history.
     pub epochs: Vec<Epoch>,
     /// Its owner's state, from the last footer that has one, or from the base that the log
@@ -295,6 +298,10 @@ fn finish(group: &mut Group, image: &GroupImage) {
         sequence,
         index: group.synced,
     });
+    if group.record.quarantine.is_none() && group.record.commit <= group.synced {
+        group.commit = group.commit.max(group.record.commit);
+        group.marks.forget_below(group.commit);
+    }
 }
 
 /// The highest file with a good `begin` that is part of the log.
@@ -319,6 +326,7 @@ pub(crate) fn describe<S: Storage>(
         log_start_offset: group.log_start_offset,
         last: group.end.before,
         end_offset: group.end.offset,
+        commit: group.durable_commit(),
         epochs: group.epochs.as_slice().to_vec(),
         snapshot,
         replay: replay_behind(io, group, image, at)?,
@@ -401,6 +409,7 @@ pub(crate) fn blank_record(group: GroupId) -> GroupRecord {
         sequence: 0,
         hard: HardState::default(),
         position: None,
+        commit: LogIndex::ZERO,
         quarantine: None,
         dropped: false,
     }

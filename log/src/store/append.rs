@@ -15,6 +15,10 @@ use crate::journal::UnitWrite;
 use crate::prepare::NO_SPACE_RETRY;
 use crate::storage::{Op, Output, Storage, StorageError};
 
+/// After so many committed entries a group's position is pushed though it is not idle. A start keeps some
+/// hundred bytes for each entry that the journal does not know to be committed.
+const COMMITS_PER_PUSH: u64 = 1_024;
+
 /// Groups' files.
 impl<S: Storage> Store<S> {
     pub(super) fn drive_writes(&mut self, group: GroupId) {
@@ -304,6 +308,7 @@ impl<S: Storage> Store<S> {
 
     /// Has groups rest that fell idle, and pushes their synced positions, many at a time: of a
     /// thousand groups each falls idle after each of its writes, and a push is two synced writes more.
+    /// Those that are never idle go along [now and then](COMMITS_PER_PUSH).
     pub(super) fn push_idle_positions(&mut self) {
         if self.now < self.idle_push_from {
             return;
@@ -316,11 +321,14 @@ impl<S: Storage> Store<S> {
             let Some(state) = self.groups.get_mut(&group) else {
                 continue;
             };
-            if !state.is_idle() || self.now < state.idle_since + self.config.idle_push {
-                continue;
+            let rests = state.is_idle() && self.now >= state.idle_since + self.config.idle_push;
+            if rests {
+                state.rest();
             }
-            state.rest();
-            if state.record.quarantine.is_none() && state.record.position != state.position {
+            let record = &state.record;
+            let has_moved = record.quarantine.is_none() && record.position != state.position;
+            let is_far = state.durable_commit() >= record.commit.advance(COMMITS_PER_PUSH);
+            if (rests && has_moved) || is_far {
                 self.journal.stage(group, None);
                 self.idle_push_from = self.now + self.config.idle_push / 2;
             }

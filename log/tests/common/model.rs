@@ -108,6 +108,7 @@ impl ModelGroup {
         context: &str,
     ) -> usize {
         assert_eq!(found.quarantine, None, "{context}: no fault, no quarantine");
+        assert!(found.commit <= self.commit, "{context}: never committed");
         let first = found.start.first();
         let fits = |log: &ModelLog| {
             log.last() == found.last

@@ -38,7 +38,7 @@ pub use ops::{
     GroupConfig, GroupId, GroupSpec, OffsetSpec, Op, OpError, OpId, OpQueue, OpResult, Outcome,
     Produce, Quorum, QuorumReplica, ReadFrom, ReplicaStatus,
 };
-pub use partition::{GroupState, GroupStateError};
+pub use partition::{GroupState, GroupStateError, condense};
 pub use producer_state::{
     PRODUCER_BATCHES_MAX, PRODUCER_EXPIRATION_SECONDS, PRODUCER_SNAPSHOT_VERSION,
     PRODUCERS_PER_PARTITION_KEPT, PRODUCERS_PER_SHARD_MAX, ProducerCount, ProducerError,

@@ -304,6 +304,11 @@ impl Positions {
         advance
     }
 
+    /// The last entry whose commit has been taken note of.
+    pub(crate) fn committed(&self) -> consensus::LogIndex {
+        self.committed
+    }
+
     /// The offset behind the last entry that is known to be committed. After a restart it may
     /// lag behind the commit index until that has passed what recovery knew only as a whole.
     pub(crate) fn high_watermark(&self) -> Offset {

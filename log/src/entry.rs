@@ -85,15 +85,29 @@ pub struct Replayed {
     pub append_time: u32,
     /// The chain at it.
     pub chain: Chain,
-    /// The first [`REPLAYED_BYTES`] of a data entry's body; all of a control entry's.
-    pub front: Buffer,
+    front: Front,
+}
+
+/// What is kept of a body. A file may have millions of batches, so theirs take no allocation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Front {
+    Data {
+        len: u8,
+        bytes: [u8; REPLAYED_BYTES],
+    },
+    Control(Box<[u8]>),
 }
 
 impl Replayed {
     pub(crate) fn new(header: &FrameHeader, kind: EntryKind, body: &[u8]) -> Replayed {
         let front = match kind {
-            EntryKind::Data => &body[..body.len().min(REPLAYED_BYTES)],
-            EntryKind::Control => body,
+            EntryKind::Data => {
+                let (len, mut bytes) = (body.len().min(REPLAYED_BYTES), [0; REPLAYED_BYTES]);
+                bytes[..len].copy_from_slice(&body[..len]);
+                let len = u8::try_from(len).expect("a batch's header is short");
+                Front::Data { len, bytes }
+            }
+            EntryKind::Control => Front::Control(body.into()),
         };
         Replayed {
             id: header.id(),
@@ -102,7 +116,16 @@ impl Replayed {
             offset_span: header.offset_span,
             append_time: header.append_time,
             chain: header.chain,
-            front: Buffer::from(front.to_vec()),
+            front,
+        }
+    }
+
+    /// The first [`REPLAYED_BYTES`] of a data entry's body; all of a control entry's.
+    #[must_use]
+    pub fn front(&self) -> &[u8] {
+        match &self.front {
+            Front::Data { len, bytes } => &bytes[..usize::from(*len)],
+            Front::Control(body) => body,
         }
     }
 

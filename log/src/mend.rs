@@ -73,7 +73,9 @@ pub fn mend<S: Storage, D: Storage>(
         ..StoreConfig::default()
     };
     let groups = directory.groups();
-    let (store, _) = Store::open(storage, pool, config, &directory, &groups)?;
+    let (store, _) = Store::open_with(storage, pool, config, &directory, &groups, |group| {
+        group.replay.clear();
+    })?;
     let mut mending = Mending {
         store,
         now: Duration::ZERO,

@@ -13,7 +13,7 @@ use highwater_engine::controller::{ClusterDefaults, Listener, NodeRegistration, 
 use highwater_engine::kafka::{Desk, KafkaConfig, KafkaService};
 use highwater_engine::{
     CONTROLLER, GroupConfig, GroupId, GroupSpec, NodeId, OpenShardError, Shard, ShardConfig,
-    ShardId, Timing,
+    ShardId, Timing, condense,
 };
 use highwater_log::storage::{
     Access, Choice, DataDirectory, DirectoryError, RealStorage, StorageError,
@@ -570,12 +570,13 @@ fn open_store(
         scrub_interval: Duration::from_secs(config.node.scrub_interval_s),
         ..StoreConfig::default()
     };
-    Store::open(
+    Store::open_with(
         storage,
         common.pool.clone(),
         settings,
         &common.directory,
         groups,
+        condense,
     )
     .map_err(|source| StartError::Open {
         path: config.node.data_dir.clone(),

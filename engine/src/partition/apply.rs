@@ -227,7 +227,8 @@ impl Partition {
     /// of it: consensus may know of a commit that it has not put out yet, and what a footer says of
     /// producers must include all that lies before it, since a start reads nothing of that again.
     pub(super) fn seal_closed<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        let at = positions::index_to_log(self.producers.committed());
+        // After a start or a base the producers are further on, but not the moves of the log start.
+        let at = positions::index_to_log(self.positions.committed());
         while let Some(&(sequence, last)) = self.closed.front() {
             if last > at {
                 break;

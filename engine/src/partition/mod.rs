@@ -41,6 +41,7 @@ use crate::windows::Windows;
 
 pub(crate) use beats::{KeptId, KeptPlace};
 pub(crate) use restore::Restored;
+pub use restore::condense;
 pub use state::{GroupState, GroupStateError};
 
 use preferred::GivingBack;

@@ -8,8 +8,8 @@ use highwater_record::{BatchHeader, Buffer, Offset};
 
 use super::GroupState;
 use super::producers::Producers;
-use crate::positions::{self, Positions};
-use crate::producer_state::ProducerCount;
+use crate::positions::{self, Control, Positions};
+use crate::producer_state::{ProducerCount, ProducerFacts, ProducerStates};
 
 /// What a partition begins with.
 pub(crate) struct Restored {
@@ -41,10 +41,7 @@ impl Restored {
         recovered: RecoveredGroup,
         count: ProducerCount,
     ) -> Result<Restored, RestoreError> {
-        let state = match &recovered.snapshot {
-            Some(snapshot) => GroupState::decode(&snapshot.state)?,
-            None => GroupState::default(),
-        };
+        let state = state_of(&recovered)?;
         let mut producers = Producers::restored(state.producers_at, &state.producers, count)?;
         if recovered.quarantine.is_some() {
             producers = producers.with_holes(&state.producers);
@@ -93,6 +90,57 @@ impl Restored {
     }
 }
 
+/// Takes a group's committed entries out of its replay and into its snapshot, as if a file had been sealed
+/// behind them: for [`Store::open_with`](log::Store::open_with), so that a start holds the entries of one
+/// group at a time. Moves of the log start stay, to be applied when consensus says that they are committed.
+///
+/// What cannot be read is left as it is, and [`Shard::open`](crate::Shard::open) says why.
+pub fn condense(group: &mut RecoveredGroup) {
+    let at = group.commit;
+    let Ok(newer) = state_at_commit(group) else {
+        return;
+    };
+    if let Some(state) = newer {
+        let state = state.encode();
+        group.snapshot = Some(log::Snapshot { at, state });
+    }
+    group.replay.retain(|entry| {
+        let control = Control::read(&control_body(entry));
+        entry.id.index > at || matches!(control, Some(Control::LogStart(_)))
+    });
+}
+
+/// Nothing if the snapshot includes all that is committed already.
+fn state_at_commit(group: &RecoveredGroup) -> Result<Option<GroupState>, RestoreError> {
+    let state = state_of(group)?;
+    let new = positions::index_to_log(state.producers_at).next()..=group.commit;
+    if new.is_empty() {
+        return Ok(None);
+    }
+    let mut producers = match state.producers.is_empty() {
+        true => ProducerStates::new(ProducerCount::default()),
+        false => ProducerStates::decode(&state.producers, ProducerCount::default())?,
+    };
+    for entry in group.replay.iter().filter(|it| new.contains(&it.id.index)) {
+        if let Some(header) = batch_header(entry)? {
+            let (facts, newest) = (ProducerFacts::of(&header), header.max_timestamp());
+            producers.appended(facts.as_ref(), entry.base_offset, newest, entry.append_time);
+        }
+    }
+    Ok(Some(GroupState {
+        producers_at: positions::index_from_log(group.commit),
+        producers: Buffer::from(producers.encode()),
+        owner: state.owner,
+    }))
+}
+
+fn state_of(group: &RecoveredGroup) -> Result<GroupState, RestoreError> {
+    Ok(match &group.snapshot {
+        Some(snapshot) => GroupState::decode(&snapshot.state)?,
+        None => GroupState::default(),
+    })
+}
+
 /// An entry that follows the snapshot. In front of the first one, and where the log has holes,
 /// it is not known where each entry ends.
 fn replay(
@@ -107,14 +155,29 @@ fn replay(
         entry.kind,
         entry.base_offset,
         entry.offset_span,
-        &entry.front,
+        &control_body(entry),
     );
-    if entry.kind == EntryKind::Data && !mutant!(ProducersNotRebuilt) {
-        let header =
-            BatchHeader::read(&entry.front).map_err(|_| RestoreError::Batch { index: index.0 })?;
+    if let Some(header) = batch_header(entry)? {
         producers.append(index, entry.base_offset, &header, entry.append_time);
     }
     Ok(())
+}
+
+fn batch_header(entry: &Replayed) -> Result<Option<BatchHeader>, RestoreError> {
+    let is_batch = entry.kind == EntryKind::Data && !mutant!(ProducersNotRebuilt);
+    let header = is_batch.then(|| BatchHeader::read(entry.front()));
+    let index = entry.id.index.0;
+    header
+        .transpose()
+        .map_err(|_| RestoreError::Batch { index })
+}
+
+/// No bytes, of a batch.
+fn control_body(entry: &Replayed) -> Buffer {
+    match entry.kind {
+        EntryKind::Control => Buffer::from(entry.front().to_vec()),
+        EntryKind::Data => Buffer::new(),
+    }
 }
 
 fn quarantine(recovered: &RecoveredGroup) -> consensus::Quarantine {

@@ -169,7 +169,8 @@ impl Disk {
                 ..StoreConfig::default()
             };
             let pool = BufferPool::new(Budget::new(256 << 20), 4096);
-            let (store, recovered) = Store::open(storage, pool, config, &directory, &mine)?;
+            let (store, recovered) =
+                Store::open_with(storage, pool, config, &directory, &mine, crate::condense)?;
             opened.alarms.extend(recovered.alarms);
             let groups = recovered.groups;
             opened.torn += groups.iter().filter(|it| it.torn.is_some()).count() as u64;

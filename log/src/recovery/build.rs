@@ -309,16 +309,17 @@ fn top_sequence(image: &GroupImage) -> Option<Sequence> {
     visible_files(image).last().map(|(file, ..)| file.sequence)
 }
 
-/// What the owner of a group is told.
+/// What the owner of a group is told. The files' bodies go into that, and are gone from `image`.
 pub(crate) fn describe<S: Storage>(
     io: &mut Blocking<'_, S>,
     group: &Group,
-    image: &GroupImage,
+    image: &mut GroupImage,
 ) -> Result<RecoveredGroup, OpenError> {
     let snapshot = snapshot_of(group, image);
     let at = snapshot
         .as_ref()
         .map_or(group.start.before.index, |snapshot| snapshot.at);
+    let torn = torn_tail(image);
     Ok(RecoveredGroup {
         group: group.id,
         hard_state: group.record.hard,
@@ -329,13 +330,13 @@ pub(crate) fn describe<S: Storage>(
         commit: group.durable_commit(),
         epochs: group.epochs.as_slice().to_vec(),
         snapshot,
-        replay: replay_behind(io, group, image, at)?,
+        replay: take_replay(io, group, image, at)?,
         quarantine: group.record.quarantine.map(|quarantine| Quarantine {
             first: quarantine.first,
             holes: group.holes.clone(),
             reaches_end: quarantine.reaches_end,
         }),
-        torn: torn_tail(image),
+        torn,
     })
 }
 
@@ -358,28 +359,31 @@ fn snapshot_of(group: &Group, image: &GroupImage) -> Option<Snapshot> {
     newest.cloned().or_else(from_base)
 }
 
-fn replay_behind<S: Storage>(
+fn take_replay<S: Storage>(
     io: &mut Blocking<'_, S>,
     group: &Group,
-    image: &GroupImage,
+    image: &mut GroupImage,
     at: LogIndex,
 ) -> Result<Vec<Replayed>, OpenError> {
     let mut replay: Vec<Replayed> = Vec::new();
-    for segment in group.segments.iter().filter(|segment| segment.last() > at) {
-        let file = image
-            .files
-            .iter()
-            .find(|file| file.sequence == segment.sequence);
-        let Some(file) = file else { continue };
-        let entries = match &file.body {
+    let first = group.segments.partition_point(|it| it.last() <= at);
+    for file in &mut image.files {
+        let body = std::mem::replace(&mut file.body, Body::Unread);
+        let mut behind = group.segments[first..].iter();
+        let Some(segment) = behind.find(|it| it.sequence == file.sequence) else {
+            continue;
+        };
+        let mut entries = match body {
             Body::Unread => Vec::new(),
-            Body::Scanned(scan) => scan.replay.clone(),
+            Body::Scanned(scan) => scan.replay,
             Body::Sealed(_) => replay_of_sealed(io, group.id, file)?,
         };
-        let wanted = entries
-            .into_iter()
-            .filter(|entry| entry.id.index > at && segment.holds(entry.id.index));
-        replay.extend(wanted);
+        entries.retain(|entry| entry.id.index > at && segment.holds(entry.id.index));
+        if replay.is_empty() {
+            replay = entries;
+        } else {
+            replay.append(&mut entries);
+        }
     }
     Ok(replay)
 }

@@ -49,7 +49,7 @@ pub(crate) enum BadIdentity {
 /// What lies behind the identity.
 #[derive(Debug, Clone)]
 pub(crate) enum Body {
-    /// Not looked at: the identity is not good.
+    /// Not looked at, since the identity is not good; or needed no more.
     Unread,
     Sealed(Box<Footer>),
     Scanned(Box<Scan>),

@@ -25,7 +25,7 @@ use crate::ids::GroupId;
 use crate::journal::{Journal, JournalOf, UnitWrite};
 use crate::paths;
 use crate::prepare::{Rate, RecycledFiles};
-use crate::recovery::build::{blank_record, build_group, describe};
+use crate::recovery::build::{RecoveredGroup, blank_record, build_group, describe};
 use crate::recovery::driver::{
     GroupImage, Owner, read_group, remove_group, sync_files, unlink_hidden,
 };
@@ -46,11 +46,29 @@ impl<S: Storage> Store<S> {
     ///
     /// [`OpenError`]. Damage to groups' files is none: it is told by alarms and quarantine.
     pub fn open(
+        storage: S,
+        pool: BufferPool,
+        config: StoreConfig,
+        directory: &Directory,
+        groups: &[GroupId],
+    ) -> Result<(Store<S>, Recovered), OpenError> {
+        Store::open_with(storage, pool, config, directory, groups, |_| {})
+    }
+
+    /// As [`open`](Store::open), for owners of many groups. `condense` gets each as soon as it is read, to
+    /// let go of what it needs no more of its [`replay`](RecoveredGroup::replay), which takes some hundred
+    /// bytes an entry. It must not act on what it sees: that is not durable yet.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Store::open).
+    pub fn open_with(
         mut storage: S,
         pool: BufferPool,
         config: StoreConfig,
         directory: &Directory,
         groups: &[GroupId],
+        mut condense: impl FnMut(&mut RecoveredGroup),
     ) -> Result<(Store<S>, Recovered), OpenError> {
         let align = check_config(&config, &storage, &pool)?;
         let owner = Owner {
@@ -58,18 +76,26 @@ impl<S: Storage> Store<S> {
             incarnation: directory.identity().incarnation,
         };
         let mut io = Blocking::new(&mut storage);
-        let mut opened = Vec::new();
+        let (mut opened, mut found) = (Vec::new(), Vec::new());
         for &group in groups {
             let record = directory.records.get(&group);
-            let image = read_group(&mut io, &owner, group, record)?;
+            let mut image = read_group(&mut io, &owner, group, record)?;
             let record = record.copied().unwrap_or_else(|| blank_record(group));
-            opened.push((build_group(&image, record), image));
+            let group = build_group(&image, record);
+            let mut described = describe(&mut io, &group, &mut image)?;
+            condense(&mut described);
+            described.replay.shrink_to_fit();
+            found.push(described);
+            opened.push((group, image));
         }
         for (group, image) in &opened {
             sync_files(&mut io, group.id, image)?;
         }
         let journal = fresh_checkpoint(&mut io, &config, directory, &mut opened)?;
-        let mut recovered = finish(&mut io, &mut opened)?;
+        let mut recovered = Recovered {
+            groups: found,
+            alarms: finish(&mut io, &mut opened)?,
+        };
         if config.shard == 0 {
             for group in directory.half_removed() {
                 remove_group(&mut io, group, &mut recovered.alarms)?;
@@ -233,8 +259,7 @@ fn open_journal<S: Storage>(
 fn finish<S: Storage>(
     io: &mut Blocking<'_, S>,
     opened: &mut [(Group, GroupImage)],
-) -> Result<Recovered, OpenError> {
-    let mut groups = Vec::new();
+) -> Result<Vec<Alarm>, OpenError> {
     let mut alarms: Vec<Alarm> = Vec::new();
     for (group, image) in opened {
         if group.is_quarantined_to_end() {
@@ -248,9 +273,8 @@ fn finish<S: Storage>(
             unlink_hidden(io, group.id, image)?;
         }
         alarms.append(&mut image.alarms);
-        groups.push(describe(io, group, image)?);
     }
-    Ok(Recovered { groups, alarms })
+    Ok(alarms)
 }
 
 /// Where the first frame of a new file starts, on a disk with this alignment.

@@ -131,7 +131,8 @@ fn open(
         ..StoreConfig::default()
     };
     let groups = directory.groups();
-    let (store, recovered) = Store::open(storage, pool, config, &directory, &groups).unwrap();
+    let opened = Store::open_with(storage, pool, config, &directory, &groups, crate::condense);
+    let (store, recovered) = opened.unwrap();
     let config = ShardConfig {
         cluster: ClusterId([9; 16]),
         node: id,

@@ -9,6 +9,7 @@ mod quorum;
 mod reads;
 mod remote;
 mod repeats;
+mod restarts;
 mod retention;
 mod spare;
 mod windows;

@@ -142,7 +142,9 @@ impl<S: Storage> Wal<S> {
             ..StoreConfig::default()
         };
         let groups = [GROUP];
-        let (store, recovered) = Store::open(storage, pool.clone(), config, &directory, &groups)?;
+        let forget = |group: &mut RecoveredGroup| group.replay.clear();
+        let (store, recovered) =
+            Store::open_with(storage, pool.clone(), config, &directory, &groups, forget)?;
         let recovered = recovered.groups.into_iter().next();
         let recovered = recovered.expect("one group was asked for");
         let quarantine = recovered.quarantine.as_ref();
@@ -178,7 +180,7 @@ impl<S: Storage> Wal<S> {
     }
 
     /// What recovery found when the log was opened: where it begins and ends, what a crash had
-    /// interrupted, what is damaged.
+    /// interrupted, what is damaged. Its `replay` is empty: records are [`read`](Wal::read).
     #[must_use]
     pub const fn recovered(&self) -> &RecoveredGroup {
         &self.recovered
@@ -231,6 +233,7 @@ impl<S: Storage> Wal<S> {
                 self.store.wait();
             }
         }
+        self.store.commit(GROUP, self.last());
         self.seal_closed()
     }
 
@@ -358,10 +361,9 @@ impl<S: Storage> Wal<S> {
         }
         self.events
             .retain(|event| !matches!(event, Event::Closed { .. }));
-        self.store.commit(GROUP, self.last());
         for sequence in closed {
             let nothing = Snapshot {
-                at: LogIndex::ZERO,
+                at: self.last(),
                 state: highwater_record::Buffer::new(),
             };
             self.store.seal(GROUP, sequence, nothing)?;
@@ -436,6 +438,27 @@ mod tests {
         let first = wal.first().0;
         assert!(first > 1 && first <= 100, "first is {first}");
         check(&mut wal, first, last + 1);
+    }
+
+    #[test]
+    fn the_records_of_sealed_files_are_not_read_to_open_it() {
+        let disk = MemoryDisk::new();
+        let mut wal = Wal::create(MemoryStorage::new(&disk), pool(), 1).unwrap();
+        let config = GroupConfig {
+            segment_bytes: 1 << 20,
+            ..GroupConfig::default()
+        };
+        wal.configure(config).unwrap();
+        for _ in 0..500 {
+            wal.append(&vec![1; 100_000]).unwrap();
+            wal.sync().unwrap();
+        }
+        wal.rest().unwrap();
+        drop(wal);
+        let wal = Wal::open(MemoryStorage::new(&disk), pool(), 2).unwrap();
+        let read = wal.store.storage().counters().bytes_read;
+        assert!(read < 25_000_000, "{read} bytes");
+        assert_eq!(wal.recovered().commit, LogIndex(500));
     }
 
     #[test]

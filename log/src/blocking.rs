@@ -1,4 +1,6 @@
-//! One operation at a time, waited for: start-up and tools only.
+//! Operations that are waited for: start-up and tools only.
+
+use std::collections::BTreeMap;
 
 use highwater_record::Buffer;
 
@@ -7,6 +9,9 @@ use crate::storage::{Completion, DirEntry, FileId, Op, Output, Storage, StorageE
 
 /// How much one read asks for at most, in bytes.
 const READ_BYTES: usize = 8 << 20;
+
+/// How many reads a [`ReadAhead`] has under way behind the one that is waited for.
+const READS_AHEAD: usize = 3;
 
 /// Runs single operations to their end.
 pub(crate) struct Blocking<'a, S> {
@@ -129,6 +134,14 @@ impl<'a, S: Storage> Blocking<'a, S> {
             file: open.file,
         }
     }
+
+    pub(crate) fn read_ahead(&mut self, open: &OpenFile) -> ReadAhead<'_, 'a, S> {
+        ReadAhead {
+            io: self,
+            open: *open,
+            reads: BTreeMap::new(),
+        }
+    }
 }
 
 /// An open file.
@@ -148,10 +161,7 @@ pub(crate) struct FileReader<'b, 'a, S> {
 impl<S: Storage> FileReader<'_, '_, S> {
     fn read_once(&mut self, offset: u64, len: usize) -> Result<Buffer, StorageError> {
         let file = self.file;
-        match self.io.run(Op::Read { file, offset, len })? {
-            Output::Read(bytes) => Ok(bytes),
-            other => unreachable!("a read answered {other:?}"),
-        }
+        self.io.run(Op::Read { file, offset, len }).map(bytes_of)
     }
 }
 
@@ -177,5 +187,62 @@ impl<S: Storage> ReadAt for FileReader<'_, '_, S> {
 
     fn align(&self) -> usize {
         self.io.alignment()
+    }
+}
+
+/// Reads one file in pieces of one length, and asks for the next ones before they are wanted.
+pub(crate) struct ReadAhead<'b, 'a, S: Storage> {
+    io: &'b mut Blocking<'a, S>,
+    open: OpenFile,
+    /// By offset, which is their token; nothing while under way.
+    reads: BTreeMap<u64, Option<Result<Output, StorageError>>>,
+}
+
+impl<S: Storage> ReadAhead<'_, '_, S> {
+    /// Waits for the reads up to and with that at `offset`.
+    fn wait_through(&mut self, offset: u64) {
+        while self.reads.range(..=offset).any(|(_, it)| it.is_none()) {
+            self.io.storage.wait();
+            self.io.storage.poll(&mut self.io.completions);
+            for Completion { token, result } in self.io.completions.drain(..) {
+                self.reads.insert(token.0, Some(result));
+            }
+        }
+    }
+}
+
+impl<S: Storage> ReadAt for ReadAhead<'_, '_, S> {
+    fn read_at(&mut self, offset: u64, len: usize) -> Result<Buffer, StorageError> {
+        let (file, storage) = (self.open.file, &mut self.io.storage);
+        for offset in (offset..self.open.len).step_by(len).take(1 + READS_AHEAD) {
+            self.reads.entry(offset).or_insert_with(|| {
+                storage.submit(Token(offset), Op::Read { file, offset, len });
+                None
+            });
+        }
+        storage.flush();
+        self.wait_through(offset);
+        self.reads.retain(|&at, _| at >= offset);
+        match self.reads.remove(&offset).flatten() {
+            Some(read) => read.map(bytes_of),
+            None => Ok(Buffer::new()),
+        }
+    }
+
+    fn align(&self) -> usize {
+        self.io.alignment()
+    }
+}
+
+impl<S: Storage> Drop for ReadAhead<'_, '_, S> {
+    fn drop(&mut self) {
+        self.wait_through(u64::MAX);
+    }
+}
+
+fn bytes_of(output: Output) -> Buffer {
+    match output {
+        Output::Read(bytes) => bytes,
+        other => unreachable!("a read answered {other:?}"),
     }
 }

@@ -294,7 +294,7 @@ fn bad_blocks<S: Storage>(
     let footer_len = footer.encoded_len(io.alignment());
     let covered = open.len - u64_of(footer_len).min(open.len);
     let mut bad = Vec::new();
-    let mut reader = io.reader(open);
+    let mut reader = io.read_ahead(open);
     let mut window = Window::new(&mut reader);
     for (number, expected) in (0..).zip(&footer.blocks) {
         let offset = number * block;
@@ -331,7 +331,7 @@ fn walk_file<S: Storage>(
     let Some(identity) = identity else {
         return Ok(());
     };
-    let mut reader = io.reader(open);
+    let mut reader = io.read_ahead(open);
     let mut walker = Walker {
         window: Window::new(&mut reader),
         salt: identity.salt,
@@ -344,7 +344,7 @@ fn walk_file<S: Storage>(
     };
     walker.walk(visit)?;
     if let Body::Sealed(footer) = &file.body {
-        let len = footer.encoded_len(io.alignment());
+        let len = footer.encoded_len(reader.align());
         visit(open.len - u64_of(len).min(open.len), Item::Footer(footer));
     }
     Ok(())

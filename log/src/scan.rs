@@ -3,21 +3,23 @@
 //! Nothing is believed that a checksum does not cover, and nothing is kept in memory but a
 //! window of the file and a few words for each entry.
 
+use std::collections::VecDeque;
+
 use highwater_record::{Buffer, Offset, crc32c};
 
 use crate::entry::{EntryKind, Position, Replayed};
-use crate::format::FormatFault;
 use crate::format::begin::Begin;
 use crate::format::frame::{
     FRAME_ALIGN, FrameHeader, FrameKind, HEADER_LEN, header_with_any_salt, header_with_salt,
 };
+use crate::format::{BLOCK, FormatFault};
 use crate::ids::GroupId;
 use crate::points::Points;
 use crate::recovery::view::{Found, Frames, Mark};
 use crate::storage::StorageError;
 
 /// How much of a file is read at a time, in bytes.
-const WINDOW: usize = 1 << 20;
+const PIECE_BYTES: usize = 512 << 10;
 
 /// How much of a file is skipped at a time if it is zero.
 const ZERO_STEP: usize = 4096;
@@ -40,64 +42,80 @@ pub(crate) enum ScanError {
     Newer { found: u16, known: u16 },
 }
 
-/// A file's bytes through a sliding window.
+/// A file's bytes through a sliding window. Going forward, each is read once.
 pub(crate) struct Window<'a, R> {
     source: &'a mut R,
-    start: u64,
-    bytes: Buffer,
-    /// How much is read at a time at least, in bytes.
-    least: usize,
+    piece_bytes: usize,
+    /// The number of the first of `pieces`, which follow one another in the file.
+    first: u64,
+    pieces: VecDeque<Buffer>,
+    /// A copy of what was asked for last, if that lies in several pieces.
+    joined: Vec<u8>,
 }
 
 impl<'a, R: ReadAt> Window<'a, R> {
     pub(crate) fn new(source: &'a mut R) -> Window<'a, R> {
+        Window::in_pieces_of(PIECE_BYTES, source)
+    }
+
+    fn in_pieces_of(bytes: usize, source: &'a mut R) -> Window<'a, R> {
         Window {
+            piece_bytes: bytes.next_multiple_of(source.align()),
             source,
-            start: 0,
-            bytes: Buffer::new(),
-            least: WINDOW,
+            first: 0,
+            pieces: VecDeque::new(),
+            joined: Vec::new(),
         }
     }
 
     /// At most `len` bytes at `offset`; fewer at the end of the file.
     pub(crate) fn get(&mut self, offset: u64, len: usize) -> Result<&[u8], StorageError> {
-        if !self.holds(offset, len) {
-            self.fill(offset, len)?;
+        let mut from = self.slide_to(offset);
+        let needed = (from + len).div_ceil(self.piece_bytes).max(1);
+        while self.pieces.len() < needed && !self.has_the_end() {
+            let at = (self.first + u64_of(self.pieces.len())) * u64_of(self.piece_bytes);
+            let piece = self.source.read_at(at, self.piece_bytes)?;
+            self.pieces.push_back(piece);
         }
-        let from = self.within(offset).min(self.bytes.len());
-        let to = from.saturating_add(len).min(self.bytes.len());
-        Ok(&self.bytes[from..to])
+        if needed == 1 {
+            return Ok(part(&self.pieces[0], from, len));
+        }
+        self.joined.clear();
+        for piece in &self.pieces {
+            let lacking = len - self.joined.len();
+            self.joined.extend_from_slice(part(piece, from, lacking));
+            from = 0;
+        }
+        Ok(&self.joined)
     }
 
-    /// Whatever the window holds from `offset` on, at least one byte unless the file ends.
+    /// The rest of the piece from `offset` on, and no less than a header unless the file ends.
     fn rest(&mut self, offset: u64) -> Result<&[u8], StorageError> {
-        if !self.holds(offset, HEADER_LEN) {
-            self.fill(offset, WINDOW)?;
+        let len = self.piece_bytes - self.slide_to(offset);
+        self.get(offset, len.max(HEADER_LEN))
+    }
+
+    /// Lets go of the pieces before that of `offset`, and gives where it lies in its own.
+    fn slide_to(&mut self, offset: u64) -> usize {
+        let piece_bytes = u64_of(self.piece_bytes);
+        let number = offset / piece_bytes;
+        while self.first != number && self.pieces.pop_front().is_some() {
+            self.first += 1;
         }
-        let from = self.within(offset).min(self.bytes.len());
-        Ok(&self.bytes[from..])
+        self.first = number;
+        usize::try_from(offset % piece_bytes).expect("less than a piece")
     }
 
-    fn holds(&self, offset: u64, len: usize) -> bool {
-        offset >= self.start && self.within(offset).saturating_add(len) <= self.bytes.len()
+    fn has_the_end(&self) -> bool {
+        let last = self.pieces.back();
+        last.is_some_and(|piece| piece.len() < self.piece_bytes)
     }
+}
 
-    fn within(&self, offset: u64) -> usize {
-        usize::try_from(offset.saturating_sub(self.start)).unwrap_or(usize::MAX)
-    }
-
-    fn fill(&mut self, offset: u64, len: usize) -> Result<(), StorageError> {
-        let align = self.source.align();
-        let align_u64 = u64::try_from(align).expect("an alignment fits into 64 bits");
-        let start = offset - offset % align_u64;
-        let lead = usize::try_from(offset - start).expect("shorter than the alignment");
-        let wanted = (lead + len).next_multiple_of(align);
-        self.bytes = self
-            .source
-            .read_at(start, wanted.max(self.least.next_multiple_of(align)))?;
-        self.start = start;
-        Ok(())
-    }
+/// As much as there is of `len` bytes at `from`.
+fn part(bytes: &[u8], from: usize, len: usize) -> &[u8] {
+    let rest = bytes.get(from..).unwrap_or_default();
+    &rest[..len.min(rest.len())]
 }
 
 /// What was read of a file behind its identity.
@@ -139,7 +157,7 @@ pub(crate) struct FramesOf {
 
 /// Reads all frames of a file of `len` bytes.
 pub(crate) fn scan<R: ReadAt>(source: &mut R, of: &FramesOf, len: u64) -> Result<Scan, ScanError> {
-    let mut scanner = Scanner::new(source, of, len);
+    let mut scanner = Scanner::new(Window::new(source), of, len);
     scanner.run()?;
     scanner.search()?;
     Ok(scanner.scan)
@@ -151,10 +169,8 @@ pub(crate) fn scan_begin<R: ReadAt>(
     of: &FramesOf,
     len: u64,
 ) -> Result<Option<Begin>, ScanError> {
-    let mut scanner = Scanner::new(source, of, len);
     // A start does this for every sealed file.
-    scanner.window.least = HEADER_LEN;
-    scanner.begin()
+    Scanner::new(Window::in_pieces_of(BLOCK, source), of, len).begin()
 }
 
 struct Scanner<'a, R> {
@@ -166,9 +182,9 @@ struct Scanner<'a, R> {
 }
 
 impl<'a, R: ReadAt> Scanner<'a, R> {
-    fn new(source: &'a mut R, of: &FramesOf, len: u64) -> Scanner<'a, R> {
+    fn new(window: Window<'a, R>, of: &FramesOf, len: u64) -> Scanner<'a, R> {
         Scanner {
-            window: Window::new(source),
+            window,
             of: *of,
             position: of.first_frame,
             len,
@@ -496,4 +512,34 @@ fn find_header(bytes: &[u8], is_header: impl Fn(&[u8; HEADER_LEN]) -> Option<Fra
 pub(crate) fn all_zero(bytes: &[u8]) -> bool {
     let (words, rest) = bytes.as_chunks::<16>();
     words.iter().all(|word| u128::from_ne_bytes(*word) == 0) && rest.iter().all(|&byte| byte == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl ReadAt for Vec<u8> {
+        fn read_at(&mut self, offset: u64, len: usize) -> Result<Buffer, StorageError> {
+            let bytes = self.iter().skip(usize::try_from(offset).unwrap()).take(len);
+            Ok(Buffer::from(bytes.copied().collect::<Vec<u8>>()))
+        }
+
+        fn align(&self) -> usize {
+            16
+        }
+    }
+
+    #[test]
+    fn a_window_gives_the_files_bytes_in_whatever_order_they_are_asked_for() {
+        let mut random = fastrand::Rng::with_seed(1);
+        for file_len in 0..100 {
+            let mut file: Vec<u8> = (0..file_len).collect();
+            let mut window = Window::in_pieces_of(16, &mut file);
+            for _ in 0..500 {
+                let (offset, len) = (random.u8(..120), random.u8(..60));
+                let expected: Vec<u8> = (offset..file_len.min(offset + len)).collect();
+                assert_eq!(window.get(offset.into(), len.into()).unwrap(), expected);
+            }
+        }
+    }
 }

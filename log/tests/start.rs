@@ -29,6 +29,25 @@ fn of_a_sealed_file_a_few_blocks_are_read() {
 }
 
 #[test]
+fn an_unsealed_file_is_read_once_however_large_its_entries_are() {
+    let disk = MemoryDisk::new();
+    format(&disk);
+    let (mut node, _) = open_disk(&disk);
+    node.create(GROUP);
+    for _ in 0..30 {
+        node.append_sized(GROUP, 1, 1 << 20);
+        node.settle();
+    }
+    drop(node);
+    let (node, recovered) = open_disk(&disk);
+    assert_eq!(recovered.group(GROUP).replay.len(), 30);
+    let files = (1..).map_while(|it| disk.contents(&format!("groups/7/{it:010}.log")).ok());
+    let held: u64 = files.map(|bytes| bytes.len() as u64).sum();
+    let read = node.store.storage().counters().bytes_read;
+    assert!(read < held + (1 << 20), "{read} bytes of {held}");
+}
+
+#[test]
 fn what_was_committed_when_a_group_fell_idle_is_not_cut_in_any_later_life() {
     let (disk, mut node) = new_node();
     node.append(GROUP, 1, 10);

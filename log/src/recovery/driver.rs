@@ -192,7 +192,7 @@ fn read_identity<S: Storage>(
         }
         Err(FormatFault::Newer { found, known }) => Err(ScanError::Newer { found, known }),
         Err(FormatFault::Bad) => {
-            let any_header = holds_any_header(&mut io.reader(open), open.len)?;
+            let any_header = holds_any_header(&mut io.read_ahead(open), open.len)?;
             Ok(Err(BadIdentity::Bad { any_header }))
         }
     }
@@ -254,7 +254,7 @@ fn scan_file<S: Storage>(
     open: &OpenFile,
     identity: &FileIdentity,
 ) -> Result<Scan, ScanError> {
-    scan(&mut io.reader(open), &frames_of(identity), open.len)
+    scan(&mut io.read_ahead(open), &frames_of(identity), open.len)
 }
 
 /// A sealed file's footer says what its `begin` said, so a bad one is reported and no more.

@@ -1,11 +1,20 @@
 //! Operations that are waited for: start-up and tools only.
 
+mod opener;
+
 use std::collections::BTreeMap;
 
 use highwater_record::Buffer;
 
+use crate::ids::GroupId;
+use crate::paths;
 use crate::scan::ReadAt;
 use crate::storage::{Completion, DirEntry, FileId, Op, Output, Storage, StorageError, Token};
+
+pub(crate) use opener::{Opener, Peek};
+
+/// So many files or directories are worked on at a time: a storage has as many threads for that.
+pub(crate) const SIDE_BY_SIDE: usize = 16;
 
 /// How much one read asks for at most, in bytes.
 const READ_BYTES: usize = 8 << 20;
@@ -42,6 +51,10 @@ impl<'a, S: Storage> Blocking<'a, S> {
         &mut self,
         ops: impl IntoIterator<Item = Op>,
     ) -> Result<Vec<Output>, StorageError> {
+        self.run_each(ops).into_iter().collect()
+    }
+
+    fn run_each(&mut self, ops: impl IntoIterator<Item = Op>) -> Vec<Result<Output, StorageError>> {
         let mut results = Vec::new();
         for (op, number) in ops.into_iter().zip(0..) {
             self.storage.submit(Token(number), op);
@@ -71,26 +84,42 @@ impl<'a, S: Storage> Blocking<'a, S> {
 
     pub(crate) fn list(&mut self, path: &str) -> Result<Vec<DirEntry>, StorageError> {
         let path = path.to_owned();
-        match self.run(Op::List { path })? {
-            Output::Listed(entries) => Ok(entries),
-            other => unreachable!("a listing answered {other:?}"),
-        }
+        self.run(Op::List { path }).map(entries_of)
+    }
+
+    /// What each group's directory holds; nothing where there is none.
+    pub(crate) fn list_groups(
+        &mut self,
+        groups: &[GroupId],
+    ) -> Result<Vec<Vec<DirEntry>>, StorageError> {
+        let listed = groups.chunks(SIDE_BY_SIDE).flat_map(|some| {
+            let paths = some.iter().copied().map(paths::group_dir);
+            self.run_each(paths.map(|path| Op::List { path }))
+        });
+        let listed = listed.map(|result| match result {
+            Err(StorageError::NotFound { .. }) => Ok(Vec::new()),
+            other => other.map(entries_of),
+        });
+        listed.collect()
     }
 
     pub(crate) fn open(&mut self, path: &str, write: bool) -> Result<OpenFile, StorageError> {
         let path = path.to_owned();
-        match self.run(Op::Open { path, write })? {
-            Output::Opened {
-                file,
-                len,
-                read_only,
-            } => Ok(OpenFile {
-                file,
-                len,
-                read_only,
-            }),
-            other => unreachable!("opening answered {other:?}"),
-        }
+        self.run(Op::Open { path, write }).map(file_of)
+    }
+
+    pub(crate) fn open_all(
+        &mut self,
+        paths: impl Iterator<Item = String>,
+        write: bool,
+    ) -> Result<Vec<OpenFile>, StorageError> {
+        let opened = self.run_all(paths.map(|path| Op::Open { path, write }))?;
+        Ok(opened.into_iter().map(file_of).collect())
+    }
+
+    pub(crate) fn close_all(&mut self, files: Vec<OpenFile>) -> Result<(), StorageError> {
+        let closes = files.into_iter().map(|it| Op::Close { file: it.file });
+        self.run_all(closes).map(drop)
     }
 
     pub(crate) fn close(&mut self, file: FileId) -> Result<(), StorageError> {
@@ -128,39 +157,53 @@ impl<'a, S: Storage> Blocking<'a, S> {
         Ok(Some(bytes))
     }
 
-    pub(crate) fn reader(&mut self, open: &OpenFile) -> FileReader<'_, 'a, S> {
-        FileReader {
-            io: self,
-            file: open.file,
-        }
+    pub(crate) fn reader<'b>(&'b mut self, open: &'b OpenFile) -> FileReader<'b, 'a, S> {
+        FileReader { io: self, open }
     }
 
-    pub(crate) fn read_ahead(&mut self, open: &OpenFile) -> ReadAhead<'_, 'a, S> {
+    pub(crate) fn read_ahead<'b>(&'b mut self, open: &'b OpenFile) -> ReadAhead<'b, 'a, S> {
         ReadAhead {
             io: self,
-            open: *open,
+            open,
             reads: BTreeMap::new(),
         }
     }
 }
 
 /// An open file.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct OpenFile {
     pub(crate) file: FileId,
     pub(crate) len: u64,
     pub(crate) read_only: bool,
+    /// What an [`Opener`] has read of it, and where.
+    peeked: Vec<(u64, Buffer)>,
+}
+
+impl OpenFile {
+    /// What a read would give, if that is here already.
+    fn peeked(&self, offset: u64, len: usize) -> Option<Buffer> {
+        let end = self.len.min(offset + len as u64);
+        self.peeked.iter().find_map(|(start, bytes)| {
+            let within = |at: u64| usize::try_from(at.checked_sub(*start)?).ok();
+            let range = within(offset)?..within(end)?;
+            bytes.get(range.clone()).map(|_| bytes.slice(range))
+        })
+    }
 }
 
 /// Reads one file, waiting for each read.
 pub(crate) struct FileReader<'b, 'a, S> {
     io: &'b mut Blocking<'a, S>,
-    file: FileId,
+    open: &'b OpenFile,
 }
 
 impl<S: Storage> FileReader<'_, '_, S> {
     fn read_once(&mut self, offset: u64, len: usize) -> Result<Buffer, StorageError> {
-        let file = self.file;
+        if let Some(bytes) = self.open.peeked(offset, len) {
+            return Ok(bytes);
+        }
+        let file = self.open.file;
         self.io.run(Op::Read { file, offset, len }).map(bytes_of)
     }
 }
@@ -193,7 +236,7 @@ impl<S: Storage> ReadAt for FileReader<'_, '_, S> {
 /// Reads one file in pieces of one length, and asks for the next ones before they are wanted.
 pub(crate) struct ReadAhead<'b, 'a, S: Storage> {
     io: &'b mut Blocking<'a, S>,
-    open: OpenFile,
+    open: &'b OpenFile,
     /// By offset, which is their token; nothing while under way.
     reads: BTreeMap<u64, Option<Result<Output, StorageError>>>,
 }
@@ -213,6 +256,9 @@ impl<S: Storage> ReadAhead<'_, '_, S> {
 
 impl<S: Storage> ReadAt for ReadAhead<'_, '_, S> {
     fn read_at(&mut self, offset: u64, len: usize) -> Result<Buffer, StorageError> {
+        if let Some(bytes) = self.open.peeked(offset, len) {
+            return Ok(bytes);
+        }
         let (file, storage) = (self.open.file, &mut self.io.storage);
         for offset in (offset..self.open.len).step_by(len).take(1 + READS_AHEAD) {
             self.reads.entry(offset).or_insert_with(|| {
@@ -244,5 +290,28 @@ fn bytes_of(output: Output) -> Buffer {
     match output {
         Output::Read(bytes) => bytes,
         other => unreachable!("a read answered {other:?}"),
+    }
+}
+
+fn entries_of(output: Output) -> Vec<DirEntry> {
+    match output {
+        Output::Listed(entries) => entries,
+        other => unreachable!("a listing answered {other:?}"),
+    }
+}
+
+fn file_of(output: Output) -> OpenFile {
+    match output {
+        Output::Opened {
+            file,
+            len,
+            read_only,
+        } => OpenFile {
+            file,
+            len,
+            read_only,
+            peeked: Vec::new(),
+        },
+        other => unreachable!("opening answered {other:?}"),
     }
 }

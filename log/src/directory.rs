@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_record::Buffer;
 
 use crate::alarm::{Alarm, Damage};
-use crate::blocking::Blocking;
+use crate::blocking::{Blocking, Opener, Peek};
 use crate::error::{FormatError, OpenError};
 use crate::format::directory::DirectoryIdentity;
 use crate::format::identity::FileIdentity;
@@ -452,21 +452,22 @@ impl Directory {
     /// Looks at the version of every group's file before anything is changed. An identity
     /// block's version grows whenever anything in the file changes its format.
     fn refuse_newer_files<S: Storage>(&self, io: &mut Blocking<'_, S>) -> Result<(), OpenError> {
-        for &group in &self.groups {
-            for entry in io.list(&paths::group_dir(group))? {
-                let Some(sequence) = paths::parse_segment(&entry.name) else {
-                    continue;
-                };
-                let path = paths::segment(group, sequence);
-                let open = io.open(&path, false)?;
-                let block = read_front(io, &open)?;
-                io.close(open.file)?;
-                if let Err(fault @ FormatFault::Newer { .. }) = FileIdentity::decode(&block) {
-                    return Err(version_error(path, fault));
-                }
+        let mut files = Vec::new();
+        for (&group, entries) in self.groups.iter().zip(io.list_groups(&self.groups)?) {
+            let sequences = entries
+                .iter()
+                .filter_map(|it| paths::parse_segment(&it.name));
+            files.extend(sequences.map(|sequence| paths::segment(group, sequence)));
+        }
+        let mut opener = Opener::new(files.clone(), Peek::Identity);
+        for path in files {
+            let open = opener.next(io)?;
+            let block = read_front(io, open)?;
+            if let Err(fault @ FormatFault::Newer { .. }) = FileIdentity::decode(&block) {
+                return Err(version_error(path, fault));
             }
         }
-        Ok(())
+        Ok(opener.close(io)?)
     }
 
     /// Removes what was being made when the last life ended: it was never in use.

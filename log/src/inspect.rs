@@ -24,7 +24,7 @@ use crate::format::journal::GroupRecord;
 use crate::ids::{GroupId, LogIndex};
 use crate::paths;
 use crate::recovery::classify::FileVerdict;
-use crate::recovery::driver::{Body, FileImage, GroupImage, Owner, read_group};
+use crate::recovery::driver::{Body, FileImage, GroupImage, read_groups};
 use crate::scan::{ReadAt, ScanError, Window, all_zero, checked_body};
 use crate::storage::Storage;
 
@@ -227,13 +227,12 @@ impl<S: Storage> Inspector<S> {
     }
 
     fn read(&mut self, group: GroupId) -> Result<GroupImage, OpenError> {
-        let identity = self.directory.identity();
-        let owner = Owner {
-            cluster: identity.cluster,
-            incarnation: identity.incarnation,
-        };
-        let record = self.directory.records.get(&group);
-        read_group(&mut Blocking::new(&mut self.storage), &owner, group, record)
+        let (mut io, mut read) = (Blocking::new(&mut self.storage), None);
+        read_groups(&mut io, &self.directory, &[group], |_, _, image| {
+            read = Some(image);
+            Ok(())
+        })?;
+        Ok(read.expect("one group was asked for"))
     }
 }
 

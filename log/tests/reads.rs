@@ -34,6 +34,7 @@ struct Slow {
     windows_beside_writes: Vec<bool>,
     /// What direct reads have asked for.
     read_bytes: usize,
+    waits: u64,
 }
 
 impl Slow {
@@ -47,6 +48,7 @@ impl Slow {
             open: BTreeSet::new(),
             windows_beside_writes: Vec::new(),
             read_bytes: 0,
+            waits: 0,
         }
     }
 
@@ -115,6 +117,7 @@ impl Storage for Slow {
     }
 
     fn wait(&mut self) {
+        self.waits += 1;
         self.inner.wait();
     }
 
@@ -478,4 +481,26 @@ fn a_read_whose_file_goes_before_its_turn_is_told_so() {
         node.idle();
         assert!(matches!(take_read(&mut node, 102), Err(ReadError::Cut)));
     }
+}
+
+#[test]
+fn a_start_waits_for_many_groups_at_a_time_and_leaves_none_of_their_files_open() {
+    let [few, many] = [1, 201].map(|groups| {
+        let disk = MemoryDisk::new();
+        format(&disk);
+        let (mut node, _) = open_disk(&disk);
+        for group in (1..=groups).map(GroupId) {
+            node.create_with(group, small_files());
+            node.append(group, 1, group.0 % 7);
+        }
+        node.idle();
+        drop(node);
+        let node = open(&disk, config());
+        for group in (1..=groups).map(GroupId) {
+            assert_eq!(node.last(group).index, LogIndex(group.0 % 7));
+        }
+        (node.store.storage().waits, node.store.storage().open.len())
+    });
+    assert!(many.0 - few.0 < 200, "{} waits", many.0);
+    assert_eq!(many.1, few.1);
 }

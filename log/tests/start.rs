@@ -25,6 +25,7 @@ fn of_a_sealed_file_a_few_blocks_are_read() {
         drop(node);
         open_disk(&disk).0.store.storage().counters().bytes_read
     });
+    // The identity twice, the begin, the last block, and a footer of two.
     assert!(many - few <= 10 * 6 * 4096, "{few} bytes, and {many}");
 }
 

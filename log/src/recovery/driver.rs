@@ -3,8 +3,8 @@
 use super::classify::{Fault, FaultKind, FileVerdict, Rule, Verdict, classify};
 use super::view::{BeginView, Content, FileView, Frames, GroupView, IdentityView};
 use crate::alarm::{Alarm, Damage};
-use crate::blocking::{Blocking, OpenFile};
-use crate::directory::{read_front, version_error};
+use crate::blocking::{Blocking, OpenFile, Opener, Peek, SIDE_BY_SIDE};
+use crate::directory::{Directory, read_front, version_error};
 use crate::entry::{Position, Snapshot};
 use crate::error::OpenError;
 use crate::format::FormatFault;
@@ -16,13 +16,22 @@ use crate::ids::{ClusterId, GroupId, Incarnation, Sequence};
 use crate::paths;
 use crate::points::Points;
 use crate::scan::{FramesOf, ReadAt, Scan, ScanError, holds_any_header, scan, scan_begin};
-use crate::storage::{Op, Storage};
+use crate::storage::{DirEntry, Op, Storage};
 
 /// Whose files are expected.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Owner {
     pub(crate) cluster: ClusterId,
     pub(crate) incarnation: Incarnation,
+}
+
+impl Owner {
+    pub(crate) fn of(directory: &Directory) -> Owner {
+        Owner {
+            cluster: directory.identity().cluster,
+            incarnation: directory.identity().incarnation,
+        }
+    }
 }
 
 /// A file as it was read.
@@ -63,18 +72,41 @@ pub(crate) struct GroupImage {
     pub(crate) alarms: Vec<Alarm>,
 }
 
-/// Reads a group's files and classifies them. Changes nothing.
-pub(crate) fn read_group<S: Storage>(
+/// Reads groups' files and classifies them. `each` gets one group after the other. Changes nothing.
+pub(crate) fn read_groups<S: Storage>(
     io: &mut Blocking<'_, S>,
-    owner: &Owner,
+    directory: &Directory,
+    groups: &[GroupId],
+    mut each: impl FnMut(&mut Blocking<'_, S>, GroupId, GroupImage) -> Result<(), OpenError>,
+) -> Result<(), OpenError> {
+    let owner = Owner::of(directory);
+    let (mut listed, mut all) = (Vec::new(), Vec::new());
+    for (&group, entries) in groups.iter().zip(io.list_groups(groups)?) {
+        let mut alarms = Vec::new();
+        let sequences = sequences_of(group, entries, &mut alarms);
+        all.extend(sequences.iter().map(|&it| paths::segment(group, it)));
+        listed.push((group, sequences, alarms));
+    }
+    let mut opener = Opener::new(all, Peek::Ends);
+    for (group, sequences, mut alarms) in listed {
+        let mut files = Vec::with_capacity(sequences.len());
+        for sequence in sequences {
+            let open = opener.next(io)?;
+            files.push(read_file(io, open, &owner, group, sequence, &mut alarms)?);
+        }
+        let image = image_of(io, group, directory.records.get(&group), files, alarms)?;
+        each(io, group, image)?;
+    }
+    Ok(opener.close(io)?)
+}
+
+fn image_of<S: Storage>(
+    io: &mut Blocking<'_, S>,
     group: GroupId,
     record: Option<&GroupRecord>,
+    mut files: Vec<FileImage>,
+    mut alarms: Vec<Alarm>,
 ) -> Result<GroupImage, OpenError> {
-    let mut alarms = Vec::new();
-    let mut files = Vec::new();
-    for sequence in list(io, group, &mut alarms)? {
-        files.push(read_file(io, owner, group, sequence, &mut alarms)?);
-    }
     let known = record.and_then(|record| record.quarantine);
     rescan_sealed(io, group, known, &mut files)?;
     let view = GroupView {
@@ -107,17 +139,8 @@ fn give_up_tail(verdict: &mut Verdict) {
     }
 }
 
-fn list<S: Storage>(
-    io: &mut Blocking<'_, S>,
-    group: GroupId,
-    alarms: &mut Vec<Alarm>,
-) -> Result<Vec<Sequence>, OpenError> {
+fn sequences_of(group: GroupId, entries: Vec<DirEntry>, alarms: &mut Vec<Alarm>) -> Vec<Sequence> {
     let directory = paths::group_dir(group);
-    let entries = match io.list(&directory) {
-        Ok(entries) => entries,
-        Err(crate::storage::StorageError::NotFound { .. }) => return Ok(Vec::new()),
-        Err(other) => return Err(other.into()),
-    };
     let mut sequences = Vec::new();
     for entry in entries {
         match paths::parse_segment(&entry.name).filter(|_| !entry.is_dir) {
@@ -131,20 +154,20 @@ fn list<S: Storage>(
         }
     }
     sequences.sort_unstable();
-    Ok(sequences)
+    sequences
 }
 
 fn read_file<S: Storage>(
     io: &mut Blocking<'_, S>,
+    open: &OpenFile,
     owner: &Owner,
     group: GroupId,
     sequence: Sequence,
     alarms: &mut Vec<Alarm>,
 ) -> Result<FileImage, OpenError> {
     let path = paths::segment(group, sequence);
-    let open = io.open(&path, false)?;
     let version = |error| scan_error(&path, error);
-    let identity = read_identity(io, &open, owner, group, sequence).map_err(version)?;
+    let identity = read_identity(io, open, owner, group, sequence).map_err(version)?;
     let mut file = FileImage {
         sequence,
         len: open.len,
@@ -154,19 +177,18 @@ fn read_file<S: Storage>(
         body: Body::Unread,
     };
     if let Ok(identity) = &file.identity {
-        if let Some(footer) = read_footer(io, &open, identity).map_err(version)? {
+        if let Some(footer) = read_footer(io, open, identity).map_err(version)? {
             let of = frames_of(identity);
-            file.begin = scan_begin(&mut io.reader(&open), &of, open.len).map_err(version)?;
+            file.begin = scan_begin(&mut io.reader(open), &of, open.len).map_err(version)?;
             note_bad_begin(identity, file.begin.as_ref(), &path, alarms);
             file.body = Body::Sealed(Box::new(footer));
         } else {
-            let scan = scan_file(io, &open, identity).map_err(version)?;
-            note_bad_footer(&open, identity, &scan, &path, alarms);
+            let scan = scan_file(io, open, identity).map_err(version)?;
+            note_bad_footer(open, identity, &scan, &path, alarms);
             file.begin.clone_from(&scan.begin);
             file.body = Body::Scanned(Box::new(scan));
         }
     }
-    io.close(open.file)?;
     Ok(file)
 }
 
@@ -406,23 +428,30 @@ fn scan_error(path: &str, error: ScanError) -> OpenError {
     }
 }
 
-/// Makes durable whatever of a group's files an earlier life left in a cache: recovered is not
-/// durable.
-pub(crate) fn sync_files<S: Storage>(
+/// Makes durable whatever of groups' files an earlier life left in a cache: recovered is not
+/// durable. Syncs that run side by side share the disk's flushes.
+pub(crate) fn sync_files<'i, S: Storage>(
     io: &mut Blocking<'_, S>,
-    group: GroupId,
-    image: &GroupImage,
+    images: impl Iterator<Item = (GroupId, &'i GroupImage)>,
 ) -> Result<(), OpenError> {
-    for file in image.files.iter().filter(|file| !file.read_only) {
-        if mutant!(RecoveredNotSynced) {
-            continue;
-        }
-        let open = io.open(&paths::segment(group, file.sequence), true)?;
-        io.done(Op::Sync { file: open.file })?;
-        io.close(open.file)?;
+    let (mut files, mut directories) = (Vec::new(), Vec::new());
+    for (group, image) in images.filter(|(_, image)| !image.files.is_empty()) {
+        let writable = image.files.iter().filter(|file| !file.read_only);
+        files.extend(writable.map(|file| paths::segment(group, file.sequence)));
+        directories.push(paths::group_dir(group));
     }
-    if !image.files.is_empty() {
-        io.sync_dir(&paths::group_dir(group))?;
+    if mutant!(RecoveredNotSynced) {
+        files.clear();
+    }
+    for some in files.chunks(SIDE_BY_SIDE) {
+        let open = io.open_all(some.iter().cloned(), true)?;
+        io.run_all(open.iter().map(|it| Op::Sync { file: it.file }))?;
+        io.close_all(open)?;
+    }
+    for some in directories.chunks(SIDE_BY_SIDE) {
+        io.run_all(some.iter().cloned().map(|path| Op::SyncDir { path }))?;
+    }
+    if !directories.is_empty() {
         io.sync_dir(paths::GROUPS)?;
     }
     Ok(())
@@ -457,7 +486,7 @@ pub(crate) fn remove_group<S: Storage>(
 ) -> Result<(), OpenError> {
     let directory = paths::group_dir(group);
     let alarms_before = alarms.len();
-    for sequence in list(io, group, alarms)? {
+    for sequence in sequences_of(group, io.list(&directory)?, alarms) {
         io.unlink(&paths::segment(group, sequence))?;
     }
     io.sync_dir(&directory)?;

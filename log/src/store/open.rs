@@ -27,7 +27,7 @@ use crate::paths;
 use crate::prepare::{Rate, RecycledFiles};
 use crate::recovery::build::{RecoveredGroup, blank_record, build_group, describe};
 use crate::recovery::driver::{
-    GroupImage, Owner, read_group, remove_group, sync_files, unlink_hidden,
+    GroupImage, Owner, read_groups, remove_group, sync_files, unlink_hidden,
 };
 use crate::storage::{FileId, Op, Storage};
 
@@ -71,26 +71,19 @@ impl<S: Storage> Store<S> {
         mut condense: impl FnMut(&mut RecoveredGroup),
     ) -> Result<(Store<S>, Recovered), OpenError> {
         let align = check_config(&config, &storage, &pool)?;
-        let owner = Owner {
-            cluster: directory.identity().cluster,
-            incarnation: directory.identity().incarnation,
-        };
         let mut io = Blocking::new(&mut storage);
         let (mut opened, mut found) = (Vec::new(), Vec::new());
-        for &group in groups {
-            let record = directory.records.get(&group);
-            let mut image = read_group(&mut io, &owner, group, record)?;
-            let record = record.copied().unwrap_or_else(|| blank_record(group));
-            let group = build_group(&image, record);
-            let mut described = describe(&mut io, &group, &mut image)?;
+        read_groups(&mut io, directory, groups, |io, group, mut image| {
+            let record = directory.records.get(&group).copied();
+            let group = build_group(&image, record.unwrap_or_else(|| blank_record(group)));
+            let mut described = describe(io, &group, &mut image)?;
             condense(&mut described);
             described.replay.shrink_to_fit();
             found.push(described);
             opened.push((group, image));
-        }
-        for (group, image) in &opened {
-            sync_files(&mut io, group.id, image)?;
-        }
+            Ok(())
+        })?;
+        sync_files(&mut io, opened.iter().map(|(it, image)| (it.id, image)))?;
         let journal = fresh_checkpoint(&mut io, &config, directory, &mut opened)?;
         let mut recovered = Recovered {
             groups: found,
@@ -113,7 +106,7 @@ impl<S: Storage> Store<S> {
         let mut store = Store {
             storage,
             salts: fastrand::Rng::with_seed(config.seed),
-            owner,
+            owner: Owner::of(directory),
             align,
             pool,
             files: Box::new(RecycledFiles::new(config.recycle_bytes)),

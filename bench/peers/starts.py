@@ -25,6 +25,7 @@ from scale import ask, drop_from_cache, own_bytes
 # Topics, which are written one after the other; the partitions of each; and its load.
 LOGS = {
     "large-batches": (1, 6, "--seconds 8 --producers 4 --batch-bytes 1048576 --memory-bytes 16777216"),
+    "middle-batches": (1, 6, "--seconds 8 --producers 4 --batch-bytes 600000 --memory-bytes 16777216"),
     "small-batches": (8, 3, "--rate 60000 --seconds 3 --record-bytes 100 --batch-bytes 200 --producers 32 --linger-ms 0"),
     "many-partitions": (10, 1_000, "--rate 2000 --seconds 1 --batch-bytes 1200 --producers 1 --linger-ms 0"),
 }

@@ -22,7 +22,7 @@ const READ_BYTES: usize = 8 << 20;
 /// How many reads a [`ReadAhead`] has under way behind the one that is waited for.
 const READS_AHEAD: usize = 3;
 
-/// Runs single operations to their end.
+/// Runs operations to their end.
 pub(crate) struct Blocking<'a, S> {
     storage: &'a mut S,
     completions: Vec<Completion>,

@@ -36,7 +36,7 @@ fn an_unsealed_file_is_read_once_however_large_its_entries_are() {
     let (mut node, _) = open_disk(&disk);
     node.create(GROUP);
     for _ in 0..30 {
-        node.append_sized(GROUP, 1, 1 << 20);
+        node.append_sized(GROUP, 1, 600_000);
         node.settle();
     }
     drop(node);

@@ -13,7 +13,7 @@ use crate::storage::{Completion, DirEntry, FileId, Op, Output, Storage, StorageE
 
 pub(crate) use opener::{Opener, Peek};
 
-/// So many files or directories are worked on at a time: a storage has as many threads for that.
+/// So many files or directories are worked on at a time: the storage on io_uring has as many threads.
 pub(crate) const SIDE_BY_SIDE: usize = 16;
 
 /// How much one read asks for at most, in bytes.

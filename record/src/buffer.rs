@@ -158,6 +158,15 @@ impl BufferPool {
         let total = headroom.saturating_add(capacity);
         Ok(self.get(total)?.with_headroom(headroom))
     }
+
+    /// Gives the system back what no buffer has used since the last trim, in stretches of 2 MiB; how many
+    /// bytes that are. A pool that is never trimmed keeps the most that it ever needed.
+    ///
+    /// It may block in the system; others can take and drop buffers meanwhile.
+    pub fn trim(&self) -> usize {
+        let region = self.shared.region.get().and_then(Option::as_ref);
+        region.map_or(0, |region| region.trim())
+    }
 }
 
 impl fmt::Debug for BufferPool {

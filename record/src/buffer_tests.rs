@@ -436,3 +436,33 @@ fn only_all_handles_without_a_common_byte_are_set_apart() {
     let mut foreign = Buffer::from(vec![1]);
     assert!(!Buffer::set_apart(&mut [&mut foreign]));
 }
+
+#[test]
+#[cfg_attr(miri, ignore = "an interpreter has no region")]
+fn trims_on_another_thread_leave_buffers_as_they_are() {
+    let pool = BufferPool::new(Budget::new(32 << 20), 4096);
+    let fill_and_check = || {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut held = Vec::new();
+        for byte in 1..=u8::MAX {
+            let bytes = vec![byte; rng.usize(1..3 << 20)];
+            let mut buffer = pool.get(bytes.len()).unwrap();
+            buffer.extend_from_slice(&bytes);
+            held.push((buffer.freeze(), bytes));
+            if held.len() > 4 {
+                let (buffer, bytes) = held.swap_remove(rng.usize(..held.len()));
+                assert!(*buffer == *bytes, "a buffer has changed");
+            }
+        }
+    };
+    let mut released = 0;
+    std::thread::scope(|scope| {
+        let user = scope.spawn(fill_and_check);
+        while !user.is_finished() {
+            released += pool.trim();
+        }
+    });
+    assert!(released + pool.trim() + pool.trim() > 0);
+    let mut again = pool.get(1 << 20).unwrap();
+    assert!(again.spare_mut().iter().all(|&byte| byte == 0));
+}

@@ -4,7 +4,7 @@
 //! of the program too keeps the gaps between those that stay: a node with a thousand partitions had
 //! 270 MB of buffers and twice that of memory. Given back to the system each time, half a gigabyte
 //! a second comes again page by page. Here neighbours that are free become one again at once, the
-//! smallest gap that fits is taken, and pages that were touched once stay. Small buffers lie here
+//! smallest gap that fits is taken, and pages that were touched stay until they are trimmed. Small buffers lie here
 //! too: with memory of their own, a node would keep the most that it ever needed of both kinds.
 #![expect(
     unsafe_code,
@@ -38,6 +38,17 @@ struct Free {
     /// The same, by length and then by place. Small writes leave thousands of small gaps, which nobody
     /// who needs more has to look at.
     by_len: BTreeSet<(usize, usize)>,
+    /// Of each huge page up to the last that anything was given back in.
+    pages: Vec<Freed>,
+}
+
+/// When a part of a huge page was given back last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Freed {
+    /// Never, or a trim has seen to it: the system has the page, or somebody has a part of it.
+    LongAgo,
+    BeforeLastTrim,
+    SinceLastTrim,
 }
 
 impl Free {
@@ -50,9 +61,53 @@ impl Free {
         self.gaps.remove(&at);
         self.by_len.remove(&(len, at));
     }
+
+    /// Makes a stretch free, and one with the gaps beside it.
+    fn join(&mut self, at: usize, bytes: usize) {
+        let (mut from, mut to) = (at, at + bytes);
+        if let Some((&before, &len)) = self.gaps.range(..to).next_back() {
+            assert!(before + len <= at, "given back twice");
+            if before + len == at {
+                from = before;
+                self.remove(before, len);
+            }
+        }
+        if let Some(&len) = self.gaps.get(&to) {
+            self.remove(to, len);
+            to += len;
+        }
+        self.add(from, to - from);
+    }
+
+    /// Takes a stretch out of its gap. Whether all of it was free.
+    fn cut_out(&mut self, at: usize, bytes: usize) -> bool {
+        let end = at + bytes;
+        let gap = self.gaps.range(..=at).next_back();
+        let Some((&from, &len)) = gap.filter(|&(from, len)| from + len >= end) else {
+            return false;
+        };
+        self.remove(from, len);
+        if from < at {
+            self.add(from, at - from);
+        }
+        if end < from + len {
+            self.add(end, from + len - end);
+        }
+        true
+    }
+
+    /// A trim looks at a huge page. Whether it has taken it, since it was free all the time since the last.
+    fn take_unused(&mut self, page: usize) -> bool {
+        let freed = self.pages[page];
+        self.pages[page] = match freed {
+            Freed::SinceLastTrim => Freed::BeforeLastTrim,
+            Freed::BeforeLastTrim | Freed::LongAgo => Freed::LongAgo,
+        };
+        freed == Freed::BeforeLastTrim && self.cut_out(page * HUGE_PAGE_BYTES, HUGE_PAGE_BYTES)
+    }
 }
 
-// SAFETY: a region is plain memory that no thread owns; it reads and writes none of it itself, and
+// SAFETY: a region is plain memory that no thread owns; it changes nothing of it that anybody has, and
 // gives no byte to two at a time.
 unsafe impl Send for Region {}
 // SAFETY: as above; what changes is behind the mutex.
@@ -123,19 +178,33 @@ impl Region {
         let at = part.addr().get().wrapping_sub(self.start.addr().get());
         assert!(at < self.len && bytes <= self.len - at, "a part of another");
         let mut free = self.free();
-        let (mut from, mut to) = (at, at + bytes);
-        if let Some((&before, &len)) = free.gaps.range(..to).next_back() {
-            assert!(before + len <= at, "given back twice");
-            if before + len == at {
-                from = before;
-                free.remove(before, len);
-            }
+        free.join(at, bytes);
+        let pages = at / HUGE_PAGE_BYTES..(at + bytes).div_ceil(HUGE_PAGE_BYTES);
+        if free.pages.len() < pages.end {
+            free.pages.resize(pages.end, Freed::LongAgo);
         }
-        if let Some(&len) = free.gaps.get(&to) {
-            free.remove(to, len);
-            to += len;
+        free.pages[pages].fill(Freed::SinceLastTrim);
+    }
+
+    /// Gives the system those huge pages back that nobody has had a part of since the last trim; how many
+    /// bytes that are. Less than a whole one would have it split, and put together again later.
+    ///
+    /// The lock is not held while the system works: that may wait for whoever maps a file.
+    pub(crate) fn trim(&self) -> usize {
+        let pages = self.free().pages.len();
+        let mut released = 0;
+        for page in (0..pages).filter(|&page| self.free().take_unused(page)) {
+            let at = page * HUGE_PAGE_BYTES;
+            // SAFETY: it was free, and free ranges lie within the mapping.
+            let start = unsafe { self.start.add(at) }.as_ptr().cast();
+            // SAFETY: the page was free and is taken, so nobody sees that its bytes become zeros. They
+            // stay initialised: the mapping is private and anonymous (madvise(2)).
+            let advised = unsafe { madvise(start, HUGE_PAGE_BYTES, Advice::LinuxDontNeed) };
+            // It is refused where the process has locked its memory, and so wants to keep it.
+            released += advised.map_or(0, |()| HUGE_PAGE_BYTES);
+            self.free().join(at, HUGE_PAGE_BYTES);
         }
-        free.add(from, to - from);
+        released
     }
 
     fn free(&self) -> MutexGuard<'_, Free> {
@@ -222,6 +291,23 @@ mod tests {
                 region.give_back(part, bytes);
             }
         }
+    }
+
+    #[test]
+    fn a_trim_takes_the_pages_that_were_free_since_the_last_one() {
+        let region = Region::new(4 * HUGE_PAGE_BYTES, PART).unwrap();
+        let [before, held, behind] = [HUGE_PAGE_BYTES + PART, PART, HUGE_PAGE_BYTES]
+            .map(|bytes| (region.take(bytes).unwrap(), bytes));
+        region.give_back(before.0, before.1);
+        region.give_back(behind.0, behind.1);
+        let trim = || region.trim() / HUGE_PAGE_BYTES;
+        assert_eq!(trim(), 0, "all were used of late");
+        region.give_back(region.take(PART).unwrap(), PART);
+        assert_eq!(trim(), 1, "the third: the fourth was never used");
+        assert_eq!([trim(), trim()], [1, 0], "the first, and none twice");
+        region.give_back(held.0, held.1);
+        assert_eq!([trim(), trim()], [0, 1], "the second");
+        assert_eq!(region.take(4 * HUGE_PAGE_BYTES), Some(before.0));
     }
 
     #[test]

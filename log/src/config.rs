@@ -35,6 +35,9 @@ pub struct StoreConfig {
     pub seed: u64,
     /// Bytes of synced entries kept in memory, over all groups.
     pub tail_cache_bytes: usize,
+    /// After how long without a read or a write a group's synced entries leave memory; `None`: only when
+    /// others need the room.
+    pub tail_cache_idle: Option<Duration>,
     /// From how many bytes on the disk takes a body from where it lies in memory, if it can. Smaller ones
     /// are copied, one behind the other: their ends and the zeros before them would be too much of them.
     /// That is done as soon as so many bytes of them wait for a write to end.
@@ -70,6 +73,7 @@ impl Default for StoreConfig {
             shard: 0,
             seed: 0,
             tail_cache_bytes: 64 << 20,
+            tail_cache_idle: None,
             in_place_bytes: 64 << 10,
             writes_at_once: const { NonZeroU32::new(32).unwrap() },
             map_sealed: false,

@@ -57,6 +57,8 @@ pub(crate) struct Group {
     pub(crate) epochs: Epochs,
     pub(crate) marks: Marks,
     pub(crate) cache: EntryCache,
+    /// Whether the store will look if that is still used.
+    pub(crate) is_expiring: bool,
     /// Bytes of entries that are not synced.
     pub(crate) unsynced_bytes: usize,
     /// The files that hold entries of the log, ascending.
@@ -175,6 +177,7 @@ impl Group {
             epochs: Epochs::default(),
             marks: Marks::new(Position::ZERO),
             cache: EntryCache::default(),
+            is_expiring: false,
             unsynced_bytes: 0,
             segments: Vec::new(),
             base_state: Buffer::new(),

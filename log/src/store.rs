@@ -2,6 +2,7 @@
 
 mod again;
 mod append;
+mod expiry;
 mod files;
 mod growth;
 mod lookup;
@@ -101,6 +102,8 @@ pub struct Store<S> {
     damaged: BTreeMap<GroupId, Duration>,
     scrub: Scrub,
     tail: Tail,
+    /// Groups that may have entries there, by when to look if anybody still uses them.
+    expiring: BTreeSet<(Duration, GroupId)>,
     /// Counts reads, to find the file that was read least recently.
     read_clock: u64,
     room: Room,
@@ -434,6 +437,7 @@ impl<S: Storage> Store<S> {
         self.wake_waiting();
         self.try_again();
         self.push_idle_positions();
+        self.expire_cached();
         self.drive_repairs();
         self.drive_scrub();
         self.unlink_next();
@@ -476,7 +480,8 @@ impl<S: Storage> Store<S> {
         let refused = self.refused.iter().map(|&(at, _)| at).min();
         let (repair, read) = (self.repair_deadline(), self.read_deadline());
         let (scrub, unlink) = (self.scrub_deadline(), self.unlinks.deadline());
-        let due = [idle, waiting, refused, repair, read, scrub, unlink];
+        let expiry = self.expiry_deadline();
+        let due = [idle, waiting, refused, repair, read, scrub, unlink, expiry];
         due.into_iter().flatten().min()
     }
 

@@ -198,6 +198,59 @@ fn what_nobody_reads_leaves_the_cache_first() {
     assert!(is_in_memory(&mut node, unread, LogIndex(15)));
 }
 
+const CACHE_IDLE: Duration = Duration::from_secs(60);
+
+/// With one entry in its cache, and the pool that it lies in.
+fn node_whose_cache_expires() -> (Node, BufferPool) {
+    let config = StoreConfig {
+        tail_cache_idle: Some(CACHE_IDLE),
+        ..crate::common::config()
+    };
+    let pool = BufferPool::new(Budget::new(64 << 20), 4096);
+    let mut node = open_with_pool(&pool, config);
+    node.append_sized(GROUP, 1, 1_000);
+    node.idle();
+    (node, pool)
+}
+
+#[test]
+fn a_group_leaves_the_cache_when_it_is_neither_read_nor_written() {
+    let (mut node, pool) = node_whose_cache_expires();
+    let is_held_after = |node: &mut Node, time| {
+        node.now += time;
+        node.settle();
+        pool.budget().used() > 0
+    };
+    let most = CACHE_IDLE * 3 / 4;
+    for round in 0..2 {
+        assert!(is_held_after(&mut node, most));
+        node.append_sized(GROUP, 1, 1_000);
+        node.idle();
+        assert!(is_held_after(&mut node, most), "it was written");
+        node.read(GROUP, node.last(GROUP).index.0, 1).unwrap();
+        assert!(is_held_after(&mut node, most), "it was read");
+        let left = node.store.next_deadline().unwrap() - node.now;
+        assert!(left <= CACHE_IDLE - most);
+        assert!(!is_held_after(&mut node, left), "round {round}");
+        assert_eq!(node.store.next_deadline(), None);
+        assert_eq!(node.read(GROUP, 1, 1).unwrap()[0].body.len(), 1_000);
+        node.append_sized(GROUP, 1, 1_000);
+        node.idle();
+    }
+}
+
+#[test]
+fn what_is_not_synced_does_not_expire() {
+    let (mut node, _) = node_whose_cache_expires();
+    node.append_sized(GROUP, 1, 1_000);
+    node.store.flush(node.now + CACHE_IDLE);
+    let in_memory = [1, 2].map(|index| {
+        let read = node.store.read(GROUP, LogIndex(index), 1, Ticket(index));
+        matches!(read.unwrap(), highwater_log::Read::Ready(_))
+    });
+    assert_eq!(in_memory, [false, true]);
+}
+
 #[test]
 fn a_restart_finds_everything() {
     let (disk, mut node) = new_node();

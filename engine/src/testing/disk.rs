@@ -158,6 +158,7 @@ impl Disk {
                 shard: shard.into(),
                 seed: self.rng.u64(..),
                 tail_cache_bytes: self.rng.usize(0..200_000),
+                tail_cache_idle: Some(Duration::from_secs(1)),
                 in_place_bytes: self.rng.usize(0..20_000),
                 writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..8)),
                 map_sealed: self.rng.bool(),

@@ -95,6 +95,11 @@ impl EntryCache {
         shrink_if_sparse(&mut self.entries);
     }
 
+    /// Keeps no room for more entries.
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.entries.shrink_to_fit();
+    }
+
     fn place(&self, index: LogIndex) -> Option<usize> {
         let nth = index.0.checked_sub(self.first()?.0)?;
         let at = usize::try_from(nth).ok()?;

@@ -181,6 +181,11 @@ impl<S: Storage> Store<S> {
             shared: done.shared,
         };
         self.tail.push(kept, state.read_at, now);
+        if let Some(idle) = self.config.tail_cache_idle
+            && !std::mem::replace(&mut state.is_expiring, true)
+        {
+            self.expiring.insert((now.saturating_add(idle), group));
+        }
         self.idle.push_back((now + self.config.idle_push, group));
         self.trim_tail();
         if done.begun {

@@ -111,6 +111,7 @@ impl<S: Storage> Store<S> {
             pool,
             files: Box::new(RecycledFiles::new(config.recycle_bytes)),
             tail: Tail::new(config.tail_cache_bytes),
+            expiring: BTreeSet::new(),
             config,
             groups,
             dirty,

@@ -71,6 +71,7 @@ impl World {
         let config = highwater_log::StoreConfig {
             seed: self.rng.u64(..),
             tail_cache_bytes: self.rng.usize(0..200_000),
+            tail_cache_idle: Some(Duration::from_millis(self.seed % 8 * 50)),
             in_place_bytes: self.rng.usize(0..20_000),
             writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..2)),
             map_sealed: self.rng.bool(),

@@ -5,10 +5,11 @@
 
 Makes topics of a thousand partitions with three replicas each on three nodes of this machine, until
 there are as many as --partitions says. Prints how long that takes, and what they need while nobody
-writes to them; the same once nearly all have been written to, and so have a leader; and how long it
-takes until as many are led again when a node is killed. Then fills one partition of a node by itself
-with --gigabytes, kills it, and prints how long a reader waits for the first record after the next
-start; and once more after a stop in order. Servers and folders are gone when it ends, also by Ctrl-C.
+writes to them; the same once nearly all have been written to, and so have a leader, and again
+three minutes later; and how long it takes until as many are led again when a node is killed.
+Then fills one partition of a node by itself with --gigabytes, kills it, and prints how long a reader
+waits for the first record after the next start; and once more after a stop in order. Servers and
+folders are gone when it ends, also by Ctrl-C.
 """
 
 import argparse
@@ -36,6 +37,8 @@ WAKING = ["--rate", 2_000, "--seconds", 3, "--warm-up", 0, "--batch-bytes", 1_20
 # What was just made or written to is looked after for a while; what that needs is no idling.
 SETTLE_S = 15
 IDLE_S = 10
+# Until buffers have gone back to the system: three times the default of `limits.release_after_s`.
+RELEASE_S = 180
 # How long is written between looks at how much there is.
 FILL_S = 2
 PATIENCE_S = 120
@@ -121,6 +124,8 @@ def many_partitions(options: argparse.Namespace) -> Iterator[str]:
             ask(there, "bench", "produce", "--topic", topic, *WAKING)
         led = metric(there.metrics, "leaders")
         yield f"{led:,} led: {idle(there, memory)}"
+        time.sleep(RELEASE_S - SETTLE_S - IDLE_S)
+        yield f"{RELEASE_S} s later: {idle(there, memory)}"
 
         killed = there.servers.all[0].process
         killed.kill()

@@ -36,6 +36,7 @@ mod clients;
 pub mod config;
 mod counters;
 mod mailbox;
+mod memory;
 mod metrics;
 mod mixed;
 mod node;

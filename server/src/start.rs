@@ -41,6 +41,7 @@ use crate::bulk::BulkSender;
 use crate::clients::Terms;
 use crate::config::{self, Config, ConfigError, StorageChoice};
 use crate::mailbox::{Mail, Mailbox};
+use crate::memory;
 use crate::metrics;
 use crate::peers::{Peers, outbox_limits, window_bytes};
 use crate::places::Places;
@@ -410,6 +411,10 @@ fn run(
         if shard.0 == 0 {
             let kept = wall_clock::keep(thread.clone(), wall_clock::path(&common.config));
             accepting.push(tokio::task::spawn_local(kept));
+            if let Some(interval) = common.config.limits.release_after() {
+                let released = memory::release(common.pool.clone(), interval);
+                accepting.push(tokio::task::spawn_local(released));
+            }
         }
         let _ = ready.send(Ok(()));
         let ended = thread.clone().drive(disk).await;
@@ -560,6 +565,7 @@ fn open_store(
         shard: u32::from(id.0),
         seed: getrandom::u64().map_err(|error| StartError::System(error.to_string()))?,
         tail_cache_bytes: per_shard(config.limits.tail_cache()),
+        tail_cache_idle: config.limits.release_after(),
         map_sealed: config.node.map_sealed,
         replay_bytes_per_second: config.node.replay_bytes_per_second,
         recycle_bytes: config.node.recycle_bytes / u64::from(shards),

@@ -9,6 +9,7 @@ mod options;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use highwater_net::Datagrams;
 use serde::{Deserialize, Serialize};
@@ -153,6 +154,9 @@ pub struct LimitsSection {
     /// Bytes of synced records kept in memory for readers at the tail, all shards together; no more
     /// than half of `memory_bytes`.
     pub tail_cache_bytes: u64,
+    /// Seconds after which a partition that is neither written nor read leaves the tail cache, and
+    /// between looks for buffers' memory that can go back to the system; 0: neither happens.
+    pub release_after_s: u32,
     /// Client connections at once.
     pub connections: u32,
     /// Client connections at once from one address.
@@ -262,6 +266,11 @@ impl LimitsSection {
     pub(crate) fn tail_cache(&self) -> u64 {
         self.tail_cache_bytes.min(self.memory_bytes / 2)
     }
+
+    /// After how long memory that is not used is let go of, if ever.
+    pub(crate) fn release_after(&self) -> Option<Duration> {
+        (self.release_after_s > 0).then(|| Duration::from_secs(self.release_after_s.into()))
+    }
 }
 
 impl Default for LimitsSection {
@@ -269,6 +278,7 @@ impl Default for LimitsSection {
         Self {
             memory_bytes: 256 << 20,
             tail_cache_bytes: 96 << 20,
+            release_after_s: 60,
             connections: 10_000,
             connections_per_ip: 4_000,
             request_bytes: 16 << 20,

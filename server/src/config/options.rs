@@ -164,6 +164,13 @@ pub const OPTIONS: &[OptionDoc] = &[
                together; no more than half of `limits.memory_bytes`.",
     },
     OptionDoc {
+        key: "limits.release_after_s",
+        text: "Seconds after which a partition that is neither written nor read leaves the tail \
+               cache. Buffers' memory goes back to the system when it has been free for one to two \
+               times as long, and costs page faults when it is needed again. 0: the node keeps the \
+               most that it ever needed.",
+    },
+    OptionDoc {
         key: "limits.connections",
         text: "Client connections at once; further ones are closed at once. No more than half of the \
                files that the process may open (`ulimit -n`).",

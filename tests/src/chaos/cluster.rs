@@ -324,7 +324,8 @@ fn bootstrap(plan: &ClusterPlan) -> String {
 
 /// The options of all nodes, those of the scenario last.
 fn options(scenario: &Scenario, has_network: bool) -> Vec<String> {
-    let mut options = Vec::new();
+    // So that it happens amid faults, and while the disk has buffers.
+    let mut options = vec!["limits.release_after_s=1".to_owned()];
     if scenario.portable {
         options.push("node.storage=portable".to_owned());
     }

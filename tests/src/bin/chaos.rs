@@ -10,6 +10,10 @@
 use std::process::ExitCode;
 
 fn main() -> anyhow::Result<ExitCode> {
+    if std::env::args().any(|it| it == "--help" || it == "-h") {
+        println!("{}", highwater_tests::chaos::HELP);
+        return Ok(ExitCode::SUCCESS);
+    }
     let is_clean = highwater_tests::chaos::main(std::env::args().skip(1))?;
     Ok(if is_clean {
         ExitCode::SUCCESS

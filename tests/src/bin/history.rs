@@ -23,6 +23,10 @@ fn main() -> anyhow::Result<ExitCode> {
     for argument in std::env::args().skip(1) {
         match argument.as_str() {
             "--retention" => rules.retention = true,
+            "--help" | "-h" => {
+                println!("{HELP}");
+                return Ok(ExitCode::SUCCESS);
+            }
             flag if flag.starts_with("--") => anyhow::bail!("{flag} is not known; {HELP}"),
             _ => files.push(argument),
         }

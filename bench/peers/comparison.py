@@ -7,8 +7,9 @@ import time
 from collections.abc import Callable, Iterator
 
 import peers
+from bare_disk import BareDisk
 from loads import BarePath, KafkaDriver, Load, NatsDriver
-from peers import BARE_PATH, KAFKAS, NATS, OURS, PEERS, say
+from peers import BARE_DISK, BARE_PATH, KAFKAS, NATS, OURS, PEERS, say
 from processes import Failed, Unavailable, cpu_seconds, disk_bytes, run, wait_for
 from report import Results, ratio_table, table
 
@@ -48,7 +49,8 @@ class Comparison:
         """Names, and a context that gives their drivers. Kafka is started here, since warming it takes
         long, and stays; the others are started fresh for every turn."""
         sites = [(self._wanted(OURS), lambda: peers.highwater(self.options)),
-                 (self._wanted([BARE_PATH]), lambda: peers.bare_path(self.options))]
+                 (self._wanted([BARE_PATH]), lambda: peers.bare_path(self.options)),
+                 (self._wanted([BARE_DISK]), lambda: peers.bare_disk(self.options))]
         if names := self._wanted(KAFKAS):
             try:
                 warmed = stack.enter_context(peers.kafka(self.options, self.load))
@@ -79,6 +81,8 @@ class Comparison:
         except Failed as error:
             for name in names:
                 self._note(number, name, "turn", error)
+        # Its folder is gone only now, and the next one is not to wait for that.
+        run(["sync"], seconds=SYNC_PATIENCE_S)
 
     def _condition(self, name: str, driver: KafkaDriver) -> None:
         """Steady files are those of a topic that was there before. Only Highwater recycles, and not what readers
@@ -107,13 +111,13 @@ class Comparison:
         except Failed:
             return None
 
-    def _cells(self, number: int, name: str, driver: KafkaDriver | NatsDriver | BarePath) -> None:
+    def _cells(self, number: int, name: str, driver: KafkaDriver | NatsDriver | BarePath | BareDisk) -> None:
         linger_ms = self.options.kafka_linger_ms if name in KAFKAS else self.options.linger_ms
         paced = dataclasses.replace(self.load, rate=self.options.rate, linger_ms=linger_ms)
         if isinstance(driver, BarePath):
             self._cell(number, name, "latency", lambda: driver.latency(paced))
+        if isinstance(driver, BarePath | BareDisk):
             self._cell(number, name, "throughput", lambda: driver.measure(self.load))
-            run(["sync"], seconds=SYNC_PATIENCE_S)
             return
         with self._topic(driver, number, name) as topic:
             if topic and self._cell(number, name, "throughput", lambda: driver.produce(topic, self.load)):

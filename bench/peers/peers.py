@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import kafka_site
 import nats_site
+from bare_disk import BareDisk
 from highwater_site import HighwaterSite
 from loads import BarePath, KafkaDriver, Load, NatsDriver, wait_until_whole, warm
 from processes import Servers
@@ -21,8 +22,9 @@ FLUSH_EACH = {"flush.messages": "1"}
 # What is kept of deleted topics where files are steady: more than a run writes.
 RECYCLE_BYTES = 8 << 30
 
-# Not a peer, but what the machine can do: measured wherever Highwater is.
+# Not peers, but what the machine can do: measured wherever Highwater is.
 BARE_PATH = "bare path"
+BARE_DISK = "bare disk"
 
 SYNCED = "on disk (synced) on a quorum before the acknowledgement"
 CACHED = "in the page cache of {} before the acknowledgement, not synced"
@@ -30,6 +32,7 @@ PEERS = {
     "highwater tcp": SYNCED,
     "highwater quic": SYNCED,
     BARE_PATH: "on disk (synced) on two of three before the acknowledgement",
+    BARE_DISK: "on disk (synced); a third of what the disk takes, since it holds three replicas",
     "kafka": CACHED.format("all in-sync replicas"),
     "kafka synced": "on disk (flush.messages=1) on all in-sync replicas before the acknowledgement",
     "nats r1": CACHED.format("one server"),
@@ -46,7 +49,7 @@ NATS = {"nats r1": (1, False), "nats r1 synced": (1, True), "nats r3": (3, False
 def chosen(names: list[str]) -> list[str]:
     """In the order of the table. Highwater does not come without what it is held against."""
     ours = not set(names).isdisjoint(OURS)
-    return [name for name in PEERS if name in names or (ours and name == BARE_PATH)]
+    return [name for name in PEERS if name in names or (ours and name in (BARE_PATH, BARE_DISK))]
 
 
 def say(text: str) -> None:
@@ -74,6 +77,12 @@ def highwater(options: argparse.Namespace) -> Iterator[dict]:
 def bare_path(options: argparse.Namespace) -> Iterator[dict]:
     with folder_of(options, "bare") as folder:
         yield {BARE_PATH: BarePath(options.binary, folder, options.files)}
+
+
+@contextlib.contextmanager
+def bare_disk(options: argparse.Namespace) -> Iterator[dict]:
+    with folder_of(options, "disk") as folder:
+        yield {BARE_DISK: BareDisk(folder)}
 
 
 @contextlib.contextmanager

@@ -36,8 +36,8 @@ class Column:
     has_ratio: bool = True
 
 
-def all_cpu(report: dict) -> float:
-    """Of servers and client, for which the bare path has one figure."""
+def all_cpu(report: dict) -> float | None:
+    """Of servers and client, for which the bare path has one figure and the bare disk none."""
     if "cpu_seconds_per_gb" in report:
         return report["cpu_seconds_per_gb"]
     return report["server_cpu_seconds_per_gb"] + report["client_cpu_seconds_per_gb"]

@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import fcntl
 import io
 import itertools
 import json
@@ -12,6 +13,7 @@ import tempfile
 import unittest
 from unittest import mock
 
+import bare_disk
 import bare_reader
 import builds
 import kafka_site
@@ -332,7 +334,8 @@ class Turns(unittest.TestCase):
         self.assertEqual([line["kind"] for line in comparison.lines].count("failure"), 3)
 
     def test_the_bare_path_takes_turns_with_highwater(self):
-        self.assertEqual(peers.chosen(["kafka", "highwater tcp"]), ["highwater tcp", peers.BARE_PATH, "kafka"])
+        self.assertEqual(peers.chosen(["kafka", "highwater tcp"]),
+                         ["highwater tcp", peers.BARE_PATH, peers.BARE_DISK, "kafka"])
         self.assertEqual(peers.chosen(["kafka"]), ["kafka"])
         said = {"mb_per_second": {"median": 250.0}, "cpu_seconds_per_gb": {"median": 4.0}, "latency": {}}
         with mock.patch("loads.run", return_value=json.dumps(said)) as run:
@@ -341,6 +344,26 @@ class Turns(unittest.TestCase):
         words = " ".join(map(str, run.call_args.args[0]))
         self.assertIn("bench limits pipeline --dir", words)
         self.assertIn("--files fresh --runs 1 --warm-up 1.0 --seconds 3.0", words)
+
+    def test_the_bare_disk_counts_a_third_of_what_is_durable_in_its_time(self):
+        offsets, pwrite = [], os.pwrite
+
+        def write(descriptor, data, offset):
+            self.assertTrue(fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_DSYNC)
+            offsets.append(offset // bare_disk.WRITE_BYTES)
+            return pwrite(descriptor, data, offset)
+
+        # Each write takes a second: two fill the file, one warms up, three count.
+        clock = mock.Mock(monotonic=lambda: len(offsets))
+        with mock.patch.multiple(bare_disk, FILES=1, WRITES_A_FILE=2, time=clock), mock.patch("os.pwrite", write):
+            results = self.compare(peers.BARE_DISK).results
+        self.assertEqual(offsets, [0, 1] * 3)
+        self.assertAlmostEqual(results.spread(peers.BARE_DISK, MB).median, bare_disk.WRITE_BYTES / 3e6)
+        self.assertIsNone(results.spread(peers.BARE_DISK, CPU))
+
+    def test_a_bare_disk_that_cannot_be_written_says_where(self):
+        with self.assertRaisesRegex(Failed, "below /nowhere: No such file"):
+            bare_disk.BareDisk(pathlib.Path("/nowhere")).measure(loads.Load(1_024, 6, 4, 1, 3))
 
     def test_kafka_lingers_as_it_is_told_whatever_highwater_does(self):
         site = lambda options, load: contextlib.nullcontext(self.drivers)

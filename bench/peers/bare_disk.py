@@ -1,0 +1,63 @@
+"""The most that a disk lets three replicas make durable: large synced writes to many files at once, and nothing else.
+
+No network, no checksum, none of Highwater's code, and blocks that were written before.
+"""
+
+import itertools
+import os
+import pathlib
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from loads import Load
+from memory import untouched
+from processes import Failed
+
+REPLICAS = 3
+# As six partitions have.
+FILES = 6 * REPLICAS
+# The most that Highwater writes at once.
+WRITE_BYTES = 4 << 20
+# 4.8 GB in all, about what a short run writes: many disks are faster while few of their blocks are in use.
+WRITES_A_FILE = 64
+
+
+class BareDisk:
+    """A limit and no peer. A thread for each file writes it from its front, again and again."""
+
+    def __init__(self, folder: pathlib.Path):
+        self.paths = [folder / f"file-{number}" for number in range(FILES)]
+        self.data = untouched(WRITE_BYTES)
+        self.data.write(os.urandom(WRITE_BYTES))
+
+    def measure(self, load: Load) -> dict:
+        """What one replica gets of it."""
+        try:
+            self._write(writes=WRITES_A_FILE)
+            counted_from = time.monotonic() + load.warm_up
+            ended = self._write(until=counted_from + load.seconds)
+        except OSError as error:
+            raise Failed(f"direct writes below {self.paths[0].parent}: {error.strerror}") from error
+        writes = sum(counted_from < at <= counted_from + load.seconds for at in ended)
+        return {"bytes_per_second": writes * WRITE_BYTES / REPLICAS / load.seconds, "cpu_seconds_per_gb": None}
+
+    def _write(self, writes: int | None = None, until: float = float("inf")) -> list[float]:
+        """So many to each file, or until then. Gives when each was durable."""
+        ended, is_over = [], threading.Event()
+
+        def write(path: pathlib.Path) -> None:
+            with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_DIRECT | os.O_DSYNC), "wb", buffering=0) as file:
+                for place in itertools.islice(itertools.cycle(range(WRITES_A_FILE)), writes):
+                    if is_over.is_set() or time.monotonic() >= until:
+                        return
+                    if os.pwrite(file.fileno(), self.data, place * WRITE_BYTES) < WRITE_BYTES:
+                        raise Failed(f"no room for {path}")
+                    ended.append(time.monotonic())
+
+        with ThreadPoolExecutor(len(self.paths)) as threads:
+            try:
+                list(threads.map(write, self.paths))
+            finally:
+                is_over.set()
+        return ended

@@ -39,7 +39,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, help="how long each is counted [10]")
     parser.add_argument("--warm-up", type=float, help="how long nothing is counted before [3]")
     parser.add_argument("--rate", type=int, default=20_000, help="records a second for latency")
-    parser.add_argument("--linger-ms", type=float, default=0.2, help="for latency, of Highwater and the bare path [0.2]")
+    parser.add_argument("--linger-ms", type=float, default=0.4, help="for latency, of Highwater and the bare path [0.4]")
     parser.add_argument("--kafka-linger-ms", type=float, default=1, help="the same of Kafka [1]")
     parser.add_argument("--files", choices=["fresh", "steady"], default="fresh",
                         help="whether Highwater's files are made for a run, or were those of a deleted topic [fresh]")

@@ -68,6 +68,37 @@ fn every_record_that_was_to_be_sent_is_read_and_two_runs_can_be_compared() {
 }
 
 #[test]
+fn a_cluster_of_its_own_is_held_against_the_machine_and_leaves_nothing() {
+    let folder = TempDir::new().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_highwater"))
+        .args(["--json", "bench", "cluster", "--dir"])
+        .arg(folder.path())
+        .args(["--seconds", "0.5", "--warm-up", "0", "--producers", "1"])
+        .args(["--rate", "20", "--rate", "100", "--linger-ms", "10"])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let lines = lines(&String::from_utf8(output.stdout).unwrap());
+    let durability = lines[0]["durability"].as_str().unwrap();
+    assert!(
+        durability.ends_with("one disk; files fresh"),
+        "{durability}"
+    );
+    let all = |figure: &str, field: &str| -> Vec<f64> {
+        let found = lines.iter().filter(|it| it["figure"] == figure);
+        found.filter_map(|it| it.pointer(field)?.as_f64()).collect()
+    };
+    assert_eq!(all("latency", "/rate"), [20.0, 100.0]);
+    assert_eq!(all("latency", "/linger_ms"), [0.0, 10.0]);
+    let ours = all("throughput", "/mb_per_second/median")[0];
+    let bare = all("pipeline", "/mb_per_second/median")[0];
+    let ratio = all("throughput", "/ratio_to_pipeline")[0];
+    assert!((ratio - ours / bare).abs() < 1e-6, "{lines:?}");
+    assert!(all("consume", "/mb_per_second/median")[0] > 0.0);
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn a_node_in_the_process_is_held_against_its_disk_and_leaves_nothing() {
     let folder = TempDir::new().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_highwater"))

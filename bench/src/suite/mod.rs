@@ -60,6 +60,8 @@ pub struct Suite {
     pub producers: usize,
     /// Rates for latency, in records a second.
     pub rates: Vec<u32>,
+    /// Milliseconds that a batch waits for more, at those of them at which more comes so soon.
+    pub linger_ms: f64,
     /// Clients over QUIC, or over TCP.
     pub quic: bool,
     /// What carries the links between nodes, and those of the bare path.
@@ -75,7 +77,7 @@ pub struct Suite {
 }
 
 /// What is sent, and where to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Shape {
     /// Partitions of the topic.
     pub partitions: u32,
@@ -88,7 +90,7 @@ pub struct Shape {
     /// The most that a producer has under way, in bytes.
     pub memory_bytes: usize,
     /// Milliseconds that a batch waits for more.
-    pub linger_ms: u64,
+    pub linger_ms: f64,
     /// How long nothing is counted before.
     #[serde(skip)]
     pub warm_up: Duration,
@@ -103,8 +105,19 @@ impl Suite {
             record_bytes: self.record_bytes,
             batch_bytes: 1 << 20,
             memory_bytes: 16 << 20,
-            linger_ms: 5,
+            linger_ms: 5.0,
             warm_up: self.warm_up,
+        }
+    }
+
+    /// The load at so many records a second.
+    fn paced_shape(&self, rate: u32) -> Shape {
+        let more_comes = f64::from(rate) * self.linger_ms >= 1e3;
+        Shape {
+            producers: 1,
+            batch_bytes: 256 << 10,
+            linger_ms: if more_comes { self.linger_ms } else { 0.0 },
+            ..self.shape()
         }
     }
 }
@@ -189,6 +202,8 @@ pub enum Figure {
     Latency {
         /// Records a second.
         rate: u32,
+        /// Milliseconds that a batch waited for more.
+        linger_ms: f64,
         /// In milliseconds.
         p50_ms: Spread,
         /// 99 of 100.
@@ -366,7 +381,7 @@ impl Measured<'_> {
             producers: shape.producers,
             batching: Batching {
                 batch_bytes: shape.batch_bytes,
-                linger: Duration::from_millis(shape.linger_ms),
+                linger: Duration::from_secs_f64(shape.linger_ms / 1e3),
                 memory_bytes: shape.memory_bytes,
                 compression: Compression::None,
                 acks: Acks::All,
@@ -506,12 +521,7 @@ impl Measured<'_> {
     /// `bare` is the bare path's median.
     async fn latency(&mut self, rate: u32, bare: Option<f64>) -> Result<Figure> {
         let (mut reports, mut disk, mut stolen) = (Vec::new(), Vec::new(), Vec::new());
-        let shape = Shape {
-            producers: 1,
-            batch_bytes: 256 << 10,
-            linger_ms: 0,
-            ..self.suite.shape()
-        };
+        let shape = self.suite.paced_shape(rate);
         for _ in 0..self.suite.runs {
             let run = self.run(shape, Goal::Latency { rate }).await?;
             reports.push(run.produced);
@@ -521,6 +531,7 @@ impl Measured<'_> {
         let p50_ms = spread(&reports, |it| milliseconds(it.latency.p50_us));
         Ok(Figure::Latency {
             rate,
+            linger_ms: shape.linger_ms,
             p50_ms,
             p99_ms: spread(&reports, |it| milliseconds(it.latency.p99_us)),
             p999_ms: spread(&reports, |it| milliseconds(it.latency.p999_us)),

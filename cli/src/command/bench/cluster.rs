@@ -10,7 +10,7 @@ use serde_json::json;
 use super::conditions::SYNCED_ON_A_QUORUM;
 use super::pipeline::{FilesName, NODE_WORDS, PeerTransportName, files_text, pipeline_text};
 use super::progress::Bar;
-use super::{broken, limits, print_durability, seconds, spread_text};
+use super::{broken, limits, milliseconds, print_durability, seconds, spread_text};
 use crate::cluster::{DATAGRAM_BYTES, TransportName};
 use crate::exit::Failure;
 use crate::print::Printer;
@@ -83,6 +83,10 @@ pub(super) struct Arguments {
     /// A rate for latency, in records a second; may be repeated.
     #[arg(long, value_name = "N", default_values_t = [1_000, 20_000])]
     rate: Vec<u32>,
+    /// How long a batch waits for more, in milliseconds, at those rates at which another record
+    /// comes so soon. At lower ones it does not wait.
+    #[arg(long, value_name = "MS", default_value_t = 0.4, value_parser = milliseconds)]
+    linger_ms: f64,
     /// How clients talk.
     #[arg(long, value_enum, default_value_t = TransportName::Quic)]
     transport: TransportName,
@@ -118,6 +122,7 @@ impl Arguments {
             partitions: self.partitions,
             producers: self.producers,
             rates: self.rate,
+            linger_ms: self.linger_ms,
             quic: self.transport == TransportName::Quic,
             peer_transport: self.peer_transport.into(),
             datagram_bytes: self.datagram_bytes,
@@ -190,6 +195,7 @@ fn figure_text(figure: &Figure) -> String {
         ),
         Figure::Latency {
             rate,
+            linger_ms,
             p50_ms,
             p99_ms,
             p999_ms,
@@ -200,8 +206,8 @@ fn figure_text(figure: &Figure) -> String {
             disk_max_ms,
             stolen,
         } => format!(
-            "latency  at {rate} records/s: p50 {} ms, p99 {} ms, p99.9 {} ms; p50 is \
-             {ratio_to_disk:.1} synced writes of 4 KiB{}; one of these meanwhile: p50 {} ms, p99 \
+            "latency  at {rate} records/s, linger {linger_ms} ms: p50 {} ms, p99 {} ms, p99.9 {} ms; \
+             p50 is {ratio_to_disk:.1} synced writes of 4 KiB{}; one of these meanwhile: p50 {} ms, p99 \
              {} ms, max {} ms; the machine was kept from running for {:.1} % of the time",
             spread_text(p50_ms),
             spread_text(p99_ms),

@@ -374,8 +374,11 @@ impl Ring {
 
     /// Whether the kernel has work or completions that wait for this thread to call it.
     fn has_deferred(&mut self) -> bool {
+        // The kernel lowers its flag only when it begins to run work. Raised by another processor for
+        // work that this very run takes along, it stays up until there is more: at rest, for ever.
+        let may_have_work = self.in_flight() > 0;
         let queue = self.ring.submission();
-        queue.taskrun() || queue.cq_overflow()
+        may_have_work && (queue.taskrun() || queue.cq_overflow())
     }
 
     /// Puts an operation into a free slot and into the submission queue.
@@ -641,8 +644,10 @@ mod tests {
     use std::net::Shutdown;
     use std::os::fd::OwnedFd;
     use std::os::unix::net::UnixStream;
+    use std::path::Path;
 
     use highwater_record::Budget;
+    use memmap2::MmapOptions;
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
     use super::*;
@@ -771,17 +776,9 @@ mod tests {
     #[test]
     fn deferred_work_that_completes_nothing_does_not_leave_the_owner_asleep() {
         let scratch = tempfile::tempdir().unwrap();
-        let directory = DataDirectory::create(scratch.path()).unwrap();
-        let pool = BufferPool::new(Budget::new(1 << 20), directory.alignment());
-        let mut storage = match UringStorage::new(directory, pool) {
-            Err(why @ (OpenError::NoRing { .. } | OpenError::Buffered { .. })) => {
-                return println!("skipped: {why}");
-            }
-            opened => opened.unwrap(),
+        let Some(mut storage) = deferring(scratch.path()) else {
+            return;
         };
-        if !storage.ring.ring.params().is_setup_single_issuer() {
-            return println!("skipped: this kernel defers nothing");
-        }
         let (polled, trigger) = UnixStream::pair().unwrap();
         let silent = opcode::PollAdd::new(types::Fd(polled.as_raw_fd()), libc::POLLIN as u32)
             .build()
@@ -794,11 +791,57 @@ mod tests {
         }
         trigger.shutdown(Shutdown::Write).unwrap();
 
+        // Such writes are in flight.
+        let slot = storage.ring.free.pop().unwrap();
         storage.wake.wait();
         while is_readable(storage.event_fd()) {
             storage.poll(&mut Vec::new());
         }
+        storage.ring.free.push(slot);
         assert!(!storage.ring.ring.submission().taskrun(), "work is left");
+    }
+
+    #[test]
+    fn a_flag_for_work_that_is_done_does_not_keep_the_owner_awake() {
+        let scratch = tempfile::tempdir().unwrap();
+        let Some(mut storage) = deferring(scratch.path()) else {
+            return;
+        };
+        raise_taskrun(&storage.ring.ring);
+        assert!(storage.ring.ring.submission().taskrun());
+
+        storage.poll(&mut Vec::new());
+        storage.flush();
+        assert!(!is_readable(storage.event_fd()));
+    }
+
+    /// Sets `IORING_SQ_TASKRUN`, as another processor does that comes late with it.
+    fn raise_taskrun(ring: &IoUring) {
+        const TASKRUN: u32 = 1 << 2;
+        /// Which word of `io_uring_params` is `sq_off.flags` (io_uring_setup(2)).
+        const FLAGS_OFFSET: usize = 14;
+        // SAFETY: `Parameters` is that structure, which is integers without padding.
+        let params: [u32; 30] = unsafe { std::mem::transmute(ring.params().clone()) };
+        let at = params[FLAGS_OFFSET] as usize;
+        let len = at + size_of::<u32>();
+        // SAFETY: nothing is in flight, so the kernel leaves this memory alone meanwhile.
+        let mut queue = unsafe { MmapOptions::new().len(len).map_mut(ring) }.unwrap();
+        queue[at..].copy_from_slice(&TASKRUN.to_ne_bytes());
+    }
+
+    /// A storage whose kernel defers work to it, if this system has such.
+    fn deferring(folder: &Path) -> Option<UringStorage> {
+        let directory = DataDirectory::create(folder).unwrap();
+        let pool = BufferPool::new(Budget::new(1 << 20), directory.alignment());
+        match UringStorage::new(directory, pool) {
+            Ok(it) if it.ring.ring.params().is_setup_single_issuer() => return Some(it),
+            Ok(_) => println!("skipped: this kernel defers nothing"),
+            Err(why @ (OpenError::NoRing { .. } | OpenError::Buffered { .. })) => {
+                println!("skipped: {why}");
+            }
+            Err(error) => panic!("{error}"),
+        }
+        None
     }
 
     fn is_readable(fd: BorrowedFd<'_>) -> bool {

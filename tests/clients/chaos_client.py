@@ -41,9 +41,14 @@ def now() -> int:
     return time.monotonic_ns()
 
 
+def text_of(value: int, length: int) -> bytes:
+    word = b"%d:" % value
+    return (word * (length // len(word) + 1))[:max(length, len(word))]
+
+
 def value_of(data) -> int:
     number, colon, rest = (data or b"").partition(b":")
-    is_whole = colon and number.isdigit() and not rest.strip(b"x")
+    is_whole = colon and number.isdigit() and data.startswith(rest)
     return int(number) if is_whole else NOBODYS
 
 
@@ -201,7 +206,7 @@ def send(client, arguments, place: int, value: int) -> None:
         else:
             say("A", now(), place, value, offset)
 
-    data = f"{value}:".ljust(arguments.record_bytes, "x").encode()
+    data = text_of(value, arguments.record_bytes)
     say("S", now(), place, value)
     client.send(topic, partition, str(value % KEYS).encode(), data, done)
 

@@ -104,22 +104,24 @@ impl Shared {
         let is_it = |it: &Partition| &*it.topic == topic && it.index == index;
         self.partitions.iter().position(is_it)
     }
+}
 
-    /// The text of a record: its value, and as much behind it as is wanted.
-    fn text(&self, value: u64) -> String {
-        let mut text = format!("{value}:");
-        let missing = self.record_bytes.saturating_sub(text.len());
-        text.extend(std::iter::repeat_n('x', missing));
-        text
-    }
+/// The text of a record: its value, again and again up to so many bytes. With one filling for all, what
+/// another record has left in a buffer or a file would pass for this one's.
+fn text_of(value: u64, bytes: usize) -> String {
+    let word = format!("{value}:");
+    let mut text = word.repeat(bytes / word.len() + 1);
+    text.truncate(bytes.max(word.len()));
+    text
 }
 
 /// The value of a record's text; one that nobody has sent if it is not whole.
 pub(crate) fn value_of(text: Option<&[u8]>) -> u64 {
     let text = text.and_then(|text| std::str::from_utf8(text).ok());
-    let parts = text.and_then(|text| text.split_once(':'));
-    let is_whole = |rest: &str| rest.bytes().all(|byte| byte == b'x');
-    let value = parts.filter(|(_, rest)| is_whole(rest));
+    let text = text.unwrap_or_default();
+    let value = text
+        .split_once(':')
+        .filter(|(_, rest)| text.starts_with(rest));
     value
         .and_then(|(value, _)| value.parse().ok())
         .unwrap_or(u64::MAX)
@@ -324,9 +326,11 @@ mod tests {
 
     #[test]
     fn a_value_is_read_from_a_whole_text_only() {
-        assert_eq!(value_of(Some(b"17:xxx")), 17);
-        assert_eq!(value_of(Some(b"17:")), 17);
-        for bad in [&b"17"[..], b":xx", b"17:xyx", b"\xff:x"] {
+        assert_eq!(text_of(17, 7), "17:17:1");
+        for bytes in 0..10 {
+            assert_eq!(value_of(Some(text_of(17, bytes).as_bytes())), 17);
+        }
+        for bad in [&b"17"[..], b"::", b"17:18:17:", b"17:17:2", b"\xff:"] {
             assert_eq!(value_of(Some(bad)), u64::MAX);
         }
         assert_eq!(value_of(None), u64::MAX);

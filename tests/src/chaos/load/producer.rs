@@ -120,7 +120,7 @@ impl Producing {
         Record::new(&super::topic_name(at))
             .partition(index)
             .key(format!("{}", value % KEYS))
-            .value(self.shared.text(value))
+            .value(super::text_of(value, self.shared.record_bytes))
     }
 }
 

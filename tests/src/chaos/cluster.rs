@@ -11,6 +11,7 @@ use highwater::setup::{
 };
 
 use super::cgroup::{self, Cgroup};
+use super::counters::Scraper;
 use super::disk::Disk;
 use super::fault::{Shape, Step};
 use super::kind::{Kind, Need};
@@ -150,6 +151,12 @@ impl Cluster {
     /// What became of the packets, if we carry them.
     pub(crate) fn carried(&self) -> Option<Carried> {
         self.router.as_ref().map(Router::carried)
+    }
+
+    /// Begins to ask the nodes, which are ready, what they count.
+    pub(crate) fn scrape(&self) -> anyhow::Result<Scraper> {
+        let nodes = self.nodes.iter().map(Node::metrics);
+        Ok(Scraper::start(nodes.collect::<anyhow::Result<_>>()?)?)
     }
 
     /// Whether all nodes run and are ready.

@@ -15,6 +15,7 @@ mod args;
 mod campaign;
 mod cgroup;
 mod cluster;
+mod counters;
 mod disk;
 mod fault;
 mod injector;

@@ -1,6 +1,7 @@
 //! One node: a process of `highwater start`, and what can be done to it.
 
 use std::fs::{self, File, OpenOptions};
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -174,6 +175,15 @@ impl Node {
             self.is_ready = said.contains("\"ready\"");
         }
         self.process.is_some() && self.is_ready
+    }
+
+    /// Where it lives, and has its metrics there. It has said so when it became ready.
+    pub(crate) fn metrics(&self) -> anyhow::Result<(Arc<Namespace>, SocketAddr)> {
+        let said = fs::read_to_string(self.file("out"))?;
+        let ready = said.lines().find(|line| line.contains("\"ready\""));
+        let ready: serde_json::Value = serde_json::from_str(ready.context("it is not ready")?)?;
+        let address = ready["metrics"].as_str().context("it has no metrics")?;
+        Ok((Arc::clone(&self.namespace), address.parse()?))
     }
 
     /// If its process has ended although nobody asked: how.

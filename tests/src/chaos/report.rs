@@ -40,6 +40,7 @@ pub(super) fn summarize(scenario: &Scenario, outcome: &Outcome) {
     for (kind, count) in &verdict.allowed {
         println!("  allowed of producers that are not idempotent or began anew: {kind} {count}");
     }
+    println!("  most in a life of a node: {}", outcome.counted.paths());
     if let Some(carried) = &outcome.carried {
         println!(
             "  packets: {} delivered, {} cut, {} lost, {} doubled, {} overtaken, {} garbled, {} too large, {} held, {} crowded out",

@@ -18,6 +18,7 @@ use highwater_engine::testing::history::{
 };
 
 use super::cluster::{Cluster, Means, PATIENCE, POLL, shape};
+use super::counters::Counted;
 use super::disk::copy;
 use super::injector::Injector;
 use super::kind::Kind;
@@ -64,6 +65,7 @@ pub(crate) struct Outcome {
     pub(crate) leaders: usize,
     pub(crate) outages: Outages,
     pub(crate) carried: Option<Carried>,
+    pub(crate) counted: Counted,
 }
 
 impl Outcome {
@@ -104,6 +106,7 @@ fn attempt(
     mut injector: Injector,
 ) -> anyhow::Result<Outcome> {
     cluster.start_all()?;
+    let scraper = cluster.scrape()?;
     let partitions = partitions(&scenario.load);
     let admin = Admin::connect(cluster)?;
     admin.create_topics(&scenario.load)?;
@@ -132,6 +135,8 @@ fn attempt(
     cluster.heal()?;
     let lines = come_to_rest(&admin, &partitions, &mut load)?;
     let mut wrong = std::mem::take(&mut injector.wrong);
+    let counted = scraper.finish()?;
+    wrong.extend(counted.damage());
     drop(admin);
     let carried = cluster.carried();
     let directories = cluster.stop()?;
@@ -156,6 +161,7 @@ fn attempt(
         leaders: leaders(&nodes),
         outages,
         carried,
+        counted,
     })
 }
 

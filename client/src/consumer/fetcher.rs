@@ -9,15 +9,15 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use highwater_protocol::messages::StrBytes;
 use highwater_protocol::{
     ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic,
 };
 use highwater_record::{BatchLimits, Offset, TopicName, TopicPartition};
-use tokio::task::yield_now;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 
 use super::buffer::{Fetched, NextBatch};
@@ -451,7 +451,7 @@ impl Fetcher {
         }
         self.enter(broker, fetch, Stage::Connecting);
         let (cluster, lane) = (Arc::clone(&self.cluster), self.lane);
-        self.events.push(Box::pin(async move {
+        self.events.push(unattended(async move {
             let connection = cluster.connection(broker, lane).await;
             Event::Connected {
                 broker,
@@ -591,7 +591,7 @@ impl Fetcher {
             return;
         }
         let cluster = Arc::clone(&self.cluster);
-        self.events.push(Box::pin(async move {
+        self.events.push(unattended(async move {
             let answers = list_offsets(&cluster, &queries).await;
             Event::Located { asked, answers }
         }));
@@ -604,7 +604,7 @@ impl Fetcher {
             self.partitions.keys().map(|of| of.topic.clone()).collect();
         topics.dedup();
         let cluster = Arc::clone(&self.cluster);
-        self.events.push(Box::pin(async move {
+        self.events.push(unattended(async move {
             let refreshed = cluster.refresh(&topics).await;
             // A leader that is not there yet is asked for again, but not in a tight loop.
             tokio::time::sleep(REFRESH_INTERVAL).await;
@@ -812,6 +812,28 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 enum ConsumeErrorKind {
     Code(ErrorCode),
     Call(CallError),
+}
+
+/// Work that goes on while nobody polls the fetcher, and ends when that is dropped.
+///
+/// A caller may stay away for any time. Who asks for metadata or dials holds a lock meanwhile, perhaps one that
+/// the producer needs which the caller waits for; and a handshake that stands still runs out of time.
+fn unattended(work: impl Future<Output = Event> + Send + 'static) -> BoxFuture<'static, Event> {
+    let mut work = Box::pin(work);
+    Box::pin(async move {
+        // As for each fetch whose connection is there: that needs no task.
+        if let Some(event) = work.as_mut().now_or_never() {
+            return event;
+        }
+        let mut task = JoinSet::new();
+        task.spawn(work);
+        match task.join_next().await {
+            Some(Ok(event)) => event,
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down.
+            Some(Err(_)) | None => std::future::pending().await,
+        }
+    })
 }
 
 /// A partition, unless it was assigned anew or went elsewhere since the question.

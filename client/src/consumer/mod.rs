@@ -134,8 +134,8 @@ impl ConsumerBuilder {
 
 /// Reads partitions that it was told to read, each in order.
 ///
-/// Nothing runs in the background: requests for more go out while records are taken, and their
-/// answers arrive meanwhile.
+/// Nothing is fetched in the background: requests for more go out while records are taken, and their
+/// answers arrive meanwhile. It may be left alone for any time, and holds up nobody else of its client then.
 ///
 /// ```no_run
 /// # async fn run(client: highwater_client::Client) -> Result<(), Box<dyn std::error::Error>> {

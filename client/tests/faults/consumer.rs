@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use highwater_client::{
     Client, ConsumeError, Consumer, Offset, OutOfRange, Producer, Record, StartAt, TopicPartition,
 };
+use tokio::time::timeout;
 
 use crate::support::Cluster;
 use crate::{
@@ -346,4 +347,42 @@ async fn a_slow_caller_hears_of_new_records_while_another_partition_has_no_room(
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert!(consumer.position(&partition(0)) < Some(Offset(30)));
+}
+
+/// Whoever passes records on waits for a producer between two of them. One question for metadata is under
+/// way at a time, of all that a client has made.
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_is_left_while_it_asks_who_leads_holds_up_nobody() {
+    const HELD: Duration = Duration::from_secs(3);
+    for start in [StartAt::Offset(Offset(0)), StartAt::Earliest] {
+        let cluster = Cluster::start_in_memory(2, &[("t", 1)]);
+        let client = connect_in_memory(&cluster).await;
+        let mut consumer = client.consumer().build();
+        cluster.set_led(false);
+        consumer.assign(partition(0), start).await.unwrap();
+        cluster.hold_metadata(HELD);
+        timeout(HELD / 2, consumer.recv()).await.unwrap_err();
+        cluster.set_led(true);
+        cluster.hold_metadata(Duration::ZERO);
+
+        let producer = client.producer().build();
+        let sent = producer.send(Record::new(&topic()).value("on")).await;
+        timeout(PATIENCE, sent.unwrap()).await.unwrap().unwrap();
+        assert_eq!(consumer.recv().await.unwrap().offset, Offset(0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_is_dialled_however_long_the_caller_takes_for_a_record() {
+    let cluster = Cluster::start_in_memory(1, &[("t", 1)]);
+    let client = connect_in_memory(&cluster).await;
+    let mut consumer = client.consumer().build();
+    let start = StartAt::Offset(Offset(0));
+    consumer.assign(partition(0), start).await.unwrap();
+    cluster.delay_dials(Duration::from_millis(1));
+    for _ in 0..2 {
+        assert!(consumer.recv().now_or_never().is_none());
+        tokio::time::sleep(PATIENCE).await;
+    }
+    assert_eq!(cluster.fetches(), 1);
 }

@@ -66,6 +66,8 @@ struct State {
     acks: Option<Acks>,
     /// How long a question for metadata is held.
     held: Duration,
+    /// How long it takes to dial a broker in memory.
+    dial_takes: Option<Duration>,
     /// How long each Produce takes.
     produce_takes: Duration,
     /// How many requests have asked for offsets.
@@ -186,6 +188,7 @@ impl Cluster {
             unheard: 0,
             acks: None,
             held: Duration::ZERO,
+            dial_takes: None,
             produce_takes: Duration::ZERO,
             listed: 0,
             described: 0,
@@ -215,6 +218,11 @@ impl Cluster {
     /// As brokers that have just started and do not know the cluster yet.
     pub(crate) fn hold_metadata(&self, held: Duration) {
         self.state.lock().unwrap().held = held;
+    }
+
+    /// As a network does.
+    pub(crate) fn delay_dials(&self, by: Duration) {
+        self.state.lock().unwrap().dial_takes = Some(by);
     }
 
     /// As brokers that have more to do than they can.
@@ -352,10 +360,16 @@ impl Transport for InMemory {
         let serving = serve(broker, reader, InMemoryWriter(writer), Arc::clone(&self.0));
         tokio::spawn(serving);
         let (reader, writer) = tokio::io::split(ours);
-        Box::pin(std::future::ready(Ok(Link {
-            reader: Box::new(reader),
-            writer: Box::new(InMemoryWriter(writer)),
-        })))
+        let takes = self.0.lock().unwrap().dial_takes;
+        Box::pin(async move {
+            if let Some(takes) = takes {
+                tokio::time::sleep(takes).await;
+            }
+            Ok(Link {
+                reader: Box::new(reader),
+                writer: Box::new(InMemoryWriter(writer)),
+            })
+        })
     }
 }
 

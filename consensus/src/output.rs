@@ -99,7 +99,7 @@ pub enum Output {
     /// A read waits: send the beat frames of this group without waiting for the interval. Not said
     /// again before that is answered, however many reads come.
     BeatWanted,
-    /// The transfer has been given up: proposals are taken again.
+    /// The transfer is over. If this member still leads, it was given up, and proposals are taken again.
     TransferEnded {
         /// The node that was to lead.
         to: NodeId,

@@ -68,9 +68,10 @@ impl Partition {
                 max_bytes,
             } => self.catch_up(env, to, session, next, max_bytes),
             Output::BeatWanted => env.effects.beats.push(self.group),
-            Output::TransferEnded { to } => {
+            Output::TransferEnded { to } if self.is_leader() => {
                 tracing::info!(group = self.group.0, to = to.0, "leader transfer given up");
             }
+            Output::TransferEnded { .. } => {}
             Output::QuarantineEnded => self.quarantine_ended(env),
         }
     }

@@ -40,7 +40,10 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 /// look at the metadata.
 const SLOW_AFTER: Duration = Duration::from_millis(500);
 
-/// The same of a broker that is being dialled. It may be dead, and its successor known elsewhere.
+/// One that is busy gets as much longer as its last answer took, up to this.
+const BUSY_MAX: Duration = Duration::from_secs(3);
+
+/// As [`SLOW_AFTER`], of a broker that is being dialled. It may be dead, and its successor known elsewhere.
 const DIAL_SLOW_AFTER: Duration = Duration::from_millis(250);
 
 /// How old metadata may become: a topic may have got more partitions.
@@ -74,6 +77,8 @@ struct Broker {
     in_flight: BTreeMap<u64, (Instant, Vec<Slot>)>,
     /// When it last answered one.
     heard_at: Option<Instant>,
+    /// How long that answer had taken.
+    took: Duration,
     /// Not to be dialled before this.
     retry_at: Option<Instant>,
     backoff: Backoff,
@@ -410,7 +415,10 @@ impl Sender {
                 answer,
             } => {
                 let from = self.brokers.entry(broker).or_default();
-                from.in_flight.remove(&request);
+                let sent = from.in_flight.remove(&request);
+                if let (Some((at, _)), Ok(_)) = (sent, &answer) {
+                    from.took = now - at;
+                }
                 from.heard_at = answer.is_ok().then_some(now);
                 match answer {
                     Ok(answer) => self.answered(broker, batches, &answer, now),
@@ -603,20 +611,21 @@ impl Sender {
         let metadata = self.cluster.metadata();
         let mut slow = false;
         for (&id, broker) in &mut self.brokers {
+            let patience = SLOW_AFTER + broker.took.min(BUSY_MAX);
             let overdue = broker
                 .in_flight
                 .values()
-                .filter(|(at, _)| *at + SLOW_AFTER <= now);
+                .filter(|(at, _)| *at + patience <= now);
             let mut owed = overdue.flat_map(|(_, slots)| slots).peekable();
             // One that works its way through what it owes says by itself what it leads no more.
-            let is_silent = broker.heard_at.is_none_or(|at| at + SLOW_AFTER <= now);
+            let is_silent = broker.heard_at.is_none_or(|at| at + patience <= now);
             slow |= is_silent && owed.peek().is_some();
             slow |= broker.dialled.is_some_and(|at| at + DIAL_SLOW_AFTER <= now);
             let deposed = owed.any(|&slot| {
                 let leader = self.leaders.of(slot, &self.partitions, &metadata);
                 leader.is_some_and(|leader| leader != id)
             });
-            if deposed && broker.connection.take().is_some() {
+            if is_silent && deposed && broker.connection.take().is_some() {
                 tracing::debug!(broker = id, "gives no answer and was deposed");
                 self.cluster.abandon(id, self.connection_lane);
             }

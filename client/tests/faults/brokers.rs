@@ -217,6 +217,33 @@ async fn a_broker_that_answers_late_but_steadily_is_not_taken_for_deposed() {
     assert_eq!(cluster.described(), described);
 }
 
+/// Partitions are given back one by one, for seconds. To give the connection up for each would send
+/// all that is under way again each time, to a broker that has too much to do as it is.
+#[tokio::test(start_paused = true)]
+async fn a_busy_broker_gets_nothing_twice_because_some_of_its_partitions_move() {
+    const PARTITIONS: u32 = 40;
+    for takes in [200, 2_000].map(Duration::from_millis) {
+        let cluster = Cluster::start_in_memory(2, &[("t", PARTITIONS as usize)]);
+        let client = connect_in_memory(&cluster).await;
+        let producer = client.producer().build();
+        cluster.slow_down(takes);
+        send_numbers(&producer, PARTITIONS, 0..PARTITIONS).await;
+        producer.flush().await;
+        let mut dialled = None;
+        for step in 0..30_usize {
+            send_numbers(&producer, PARTITIONS, 0..PARTITIONS).await;
+            tokio::time::sleep(takes / 2).await;
+            if let Some(moved) = step.checked_sub(10) {
+                dialled.get_or_insert(cluster.dialled());
+                cluster.move_leader("t", 2 * moved, 1);
+            }
+            client.admin().describe_topic(&topic()).await.unwrap();
+        }
+        producer.flush().await;
+        assert_eq!(Some(cluster.dialled()), dialled, "{takes:?}");
+    }
+}
+
 /// Over QUIC a process that has gone is one that is silent. Whatever any broker can answer is
 /// asked of the next one too, long before a connection or a request times out.
 #[tokio::test]

@@ -299,6 +299,11 @@ impl Cluster {
         state.gone.send_replace(Some(broker));
     }
 
+    pub(crate) fn move_leader(&self, topic: &str, partition: usize, to: usize) {
+        let mut state = self.state.lock().unwrap();
+        state.topics.get_mut(topic).unwrap()[partition].leader = to;
+    }
+
     /// Takes the leaders away, or gives them back.
     pub(crate) fn set_led(&self, led: bool) {
         let mut state = self.state.lock().unwrap();

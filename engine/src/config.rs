@@ -213,7 +213,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         kind: ConfigType::Long,
         default: "-1",
         rule: ConfigRule::Between(-1, i64::MAX),
-        doc: "Bytes of a partition above which its oldest files are deleted; -1 for no limit.",
+        doc: "A partition's oldest files are deleted as long as so many bytes remain; -1 for no limit.",
     },
     ConfigKey {
         name: RETENTION_MS,

@@ -423,7 +423,7 @@ pub struct GroupSpec {
 /// How a group's log is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
-    /// Bytes above which whole files are removed from the front; `None` keeps them.
+    /// Whole files are removed from the front as long as so many bytes remain; `None` keeps them.
     pub retention_bytes: Option<u64>,
     /// Milliseconds after which whole files are removed; `None` keeps them.
     pub retention_ms: Option<u64>,

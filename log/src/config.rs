@@ -109,7 +109,7 @@ impl Default for GroupConfig {
 /// How long a log is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// The size above which the oldest files go, in bytes.
+    /// The oldest file goes if the others have so many bytes of frames, as with Kafka's `retention.bytes`.
     pub bytes: Option<u64>,
     /// The age of a file's largest timestamp above which it goes, in milliseconds.
     pub age_ms: Option<u64>,

@@ -506,6 +506,37 @@ fn retention_lets_go_of_the_oldest_files() {
     assert_eq!(node.read_all(GROUP).len(), kept);
 }
 
+/// As in Kafka. With no more than a file's worth to be kept, a file would else go as soon as it is sealed, and
+/// with it records that nobody could have read yet.
+#[test]
+fn retention_leaves_as_many_bytes_as_it_was_told() {
+    const ENTRY_BYTES: usize = 10_000;
+    let file_bytes = small_files().segment_bytes;
+    for bytes in [file_bytes / 2, file_bytes, 3 * file_bytes] {
+        let (_, mut node) = new_node();
+        node.store.configure_group(GROUP, small_files()).unwrap();
+        let retention = highwater_log::Retention {
+            bytes: Some(bytes),
+            age_ms: None,
+        };
+        let mut removals = 0;
+        for _ in 0..100 {
+            node.append_sized(GROUP, 1, ENTRY_BYTES);
+            node.settle();
+            node.commit_and_seal(GROUP);
+            if let Some(start) = node.store.retention_start(GROUP, &retention, 0) {
+                node.store.set_log_start(GROUP, start).unwrap();
+                removals += 1;
+                // Files hold a little more than their entries' bodies, and the last sealed one stays.
+                let right = bytes * 9 / 10..bytes.max(file_bytes) + file_bytes;
+                let kept = (node.read_all(GROUP).len() * ENTRY_BYTES) as u64;
+                assert!(right.contains(&kept), "{kept} of {bytes}");
+            }
+        }
+        assert!(removals > 1);
+    }
+}
+
 #[test]
 fn lookups_by_time_offset_and_epoch() {
     let (disk, mut node) = new_node();

@@ -32,8 +32,9 @@ use ceilings::{Ceilings, REPLICAS};
 /// disk.
 const SEGMENT_BYTES: u64 = 128 << 20;
 
-/// What a partition retains where nothing is read back, and files are steady or it is written to in many turns.
-const RETENTION_BYTES: u64 = 2 * SEGMENT_BYTES;
+/// What a partition retains where nothing is read back, and files are steady or it is written to in many turns:
+/// one sealed file stays beside the one that is written.
+const RETENTION_BYTES: u64 = SEGMENT_BYTES / 2;
 
 /// What the nodes keep to be recycled where files are steady, in bytes: all that a run writes at a
 /// gigabyte a second and more.

@@ -26,21 +26,21 @@ impl<S: Storage> Store<S> {
         wall_ms: i64,
     ) -> Option<Offset> {
         let state = self.group(group).ok()?;
-        let mut size: u64 = state.segments.iter().map(bytes_of).sum();
+        let mut left: u64 = state.segments.iter().map(bytes_of).sum();
         let mut start = None;
         for segment in state
             .segments
             .iter()
             .take_while(|it| it.state == SegmentState::Sealed)
         {
-            let too_many = retention.bytes.is_some_and(|bytes| size > bytes);
+            left -= bytes_of(segment);
+            let too_many = retention.bytes.is_some_and(|bytes| left >= bytes);
             let too_old = retention
                 .age_ms
                 .is_some_and(|age| is_older(segment, age, wall_ms));
             if !too_many && !too_old {
                 break;
             }
-            size -= bytes_of(segment);
             start = Some(segment.end.offset);
         }
         start.filter(|&start| start > state.log_start_offset)
@@ -102,7 +102,7 @@ fn files_to_retire(state: &Group, offset: Offset) -> usize {
 }
 
 fn bytes_of(segment: &Segment) -> u64 {
-    segment.written_end
+    segment.written_end.saturating_sub(segment.first_frame)
 }
 
 fn is_older(segment: &Segment, age_ms: u64, wall_ms: i64) -> bool {

@@ -114,11 +114,11 @@ class Librdkafka:
     def finish(self) -> None:
         self.kafka.flush(DELIVERY_TIMEOUT_MS / 1_000 + 30)
 
-    def consumer(self, partitions):
+    def consumer(self, partitions, retention):
         from confluent_kafka import Consumer, TopicPartition
 
         self.kafka = Consumer({**self.config, "group.id": "unused", "enable.auto.commit": False,
-                               "auto.offset.reset": "error"})
+                               "auto.offset.reset": "earliest" if retention else "error"})
         self.kafka.assign([TopicPartition(topic, number, 0) for topic, number in partitions])
         return self
 
@@ -164,11 +164,11 @@ class KafkaPython:
         except KafkaError as error:
             print(error, file=sys.stderr)
 
-    def consumer(self, partitions):
+    def consumer(self, partitions, retention):
         from kafka import KafkaConsumer, TopicPartition
 
-        self.kafka = KafkaConsumer(**self.config, enable_auto_commit=False, auto_offset_reset="none",
-                                   max_poll_records=1_000)
+        self.kafka = KafkaConsumer(**self.config, enable_auto_commit=False, max_poll_records=1_000,
+                                   auto_offset_reset="earliest" if retention else "none")
         assigned = [TopicPartition(topic, number) for topic, number in partitions]
         self.kafka.assign(assigned)
         for partition in assigned:
@@ -233,6 +233,7 @@ def main() -> None:
     parser.add_argument("--first-value", type=int, required=True)
     parser.add_argument("--record-bytes", type=int, required=True)
     parser.add_argument("--rate", type=int, required=True, help="records a second")
+    parser.add_argument("--retention", action="store_true", help="old records go: a position may be refused")
     arguments = parser.parse_args()
     names = [name.rsplit("/", 1) for name in arguments.partitions.split(",")]
     arguments.partitions = [(topic, int(number)) for topic, number in names]
@@ -243,7 +244,7 @@ def main() -> None:
     if arguments.role == "produce":
         produce(client.producer(arguments), arguments, is_over)
     else:
-        consume(client.consumer(arguments.partitions), arguments, is_over)
+        consume(client.consumer(arguments.partitions, arguments.retention), arguments, is_over)
     sys.stdout.flush()
 
 

@@ -97,7 +97,7 @@ impl Cluster {
         folder: &Path,
         seed: u64,
     ) -> anyhow::Result<Self> {
-        let (homes, clients, router) = homes(scenario.nodes, means, seed)?;
+        let (homes, clients, router) = homes(scenario, means, seed)?;
         let ports = match router {
             Some(_) => None,
             None => Some(reserve_ports(u32::try_from(scenario.nodes)?)?),
@@ -289,13 +289,14 @@ type Homes = (
 );
 
 /// A namespace for each node and each group of clients, or one place for all.
-fn homes(nodes: usize, means: &Means, seed: u64) -> anyhow::Result<Homes> {
+fn homes(scenario: &Scenario, means: &Means, seed: u64) -> anyhow::Result<Homes> {
+    let nodes = scenario.nodes;
     if means.no_network.is_some() {
         let home = Arc::new(Namespace::of_this_process("chaos-home")?);
         let clients = [Arc::clone(&home), Arc::clone(&home)];
         return Ok((vec![home; nodes], clients, None));
     }
-    let (namespaces, router) = net::connect(nodes + CLIENTS, seed)?;
+    let (namespaces, router) = net::connect(nodes + CLIENTS, scenario.mtu, seed)?;
     let mut homes: Vec<_> = namespaces.into_iter().map(Arc::new).collect();
     let clients = homes.split_off(nodes);
     let clients = <[_; CLIENTS]>::try_from(clients).expect("as many as were asked for");

@@ -191,12 +191,13 @@ impl Recorder {
         self.write(at, at, Phase::Ok, poll(Vec::new()), poll(records))
     }
 
-    /// A consumer's position was refused, though nothing is ever removed.
+    /// A consumer's position was refused, and it goes on at `log_start`.
     pub(crate) fn out_of_range(
         &mut self,
         at: u64,
         partition: usize,
         from: i64,
+        log_start: i64,
     ) -> anyhow::Result<()> {
         let partition = self.partitions[partition].clone();
         let poll = |log_start| Action::Poll {
@@ -207,7 +208,19 @@ impl Recorder {
             high_watermark: None,
             log_start,
         };
-        self.write(at, at, Phase::Fail, poll(None), poll(Some(0)))
+        self.write(at, at, Phase::Fail, poll(None), poll(Some(log_start)))
+    }
+
+    /// A consumer goes to another position, because it wants to.
+    pub(crate) fn assigned(
+        &mut self,
+        at: u64,
+        partition: usize,
+        offset: i64,
+    ) -> anyhow::Result<()> {
+        let partition = self.partitions[partition].clone();
+        let assign = Action::Assign { partition, offset };
+        self.write(at, at, Phase::Ok, assign.clone(), assign)
     }
 
     /// Somebody asked for the end of the log, and was told.

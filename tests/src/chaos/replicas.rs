@@ -106,6 +106,15 @@ impl Replica {
         }
     }
 
+    /// Forgets records before its log's start. Only whole files go, so some of them are still there.
+    pub(crate) fn forget_unserved(&mut self, starts: &BTreeMap<Partition, i64>) {
+        if let Some(&start) = self.partition.as_ref().and_then(|it| starts.get(it)) {
+            self.start = self.start.max(start);
+            // What cannot be read is at -1, and stays.
+            self.records.retain(|it| !(0..start).contains(&it.offset));
+        }
+    }
+
     /// How many leaders its entries come from.
     pub(crate) fn terms(&self) -> usize {
         let mut terms: Vec<u32> = self.entries.values().map(|entry| entry.term).collect();

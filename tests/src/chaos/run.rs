@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use highwater_client::{
-    AdminError, ErrorCode, NewTopic, QuorumDescription, TopicName, TopicPartition, blocking,
+    AdminError, ErrorCode, NewTopic, QuorumDescription, StartAt, TopicName, TopicPartition,
+    blocking,
 };
 use highwater_engine::testing::history::{
     Action, Checker, Event, Partition, Phase, Rules, Verdict,
@@ -22,7 +23,7 @@ use super::counters::Counted;
 use super::disk::copy;
 use super::injector::Injector;
 use super::kind::Kind;
-use super::load::{self, Acks, Load, Outages, Shared};
+use super::load::{self, Acks, Load, Outages, Shared, topic_partition};
 use super::net::{Carried, Namespace};
 use super::recorder::first_value;
 use super::replicas::{self, NodeLogs};
@@ -120,6 +121,8 @@ fn attempt(
         is_read: AtomicBool::new(false),
         folder: runs.clone(),
         record_bytes: scenario.load.record_bytes,
+        scatters: scenario.load.scatter,
+        has_retention: scenario.load.retention_bytes.is_some(),
         partitions: partitions.clone(),
     });
     let python = tools.python.as_deref();
@@ -134,6 +137,7 @@ fn attempt(
     eprintln!("  all faults are over: healing, waiting until all is at rest");
     cluster.heal()?;
     let lines = come_to_rest(&admin, &partitions, &mut load)?;
+    let starts = wait_for("the starts of the logs", || admin.starts(&partitions))?;
     let mut wrong = std::mem::take(&mut injector.wrong);
     let counted = scraper.finish()?;
     wrong.extend(counted.damage());
@@ -147,11 +151,16 @@ fn attempt(
         .iter()
         .map(|directory| replicas::read(directory));
     let mut nodes = nodes.collect::<anyhow::Result<Vec<_>>>()?;
+    for replica in nodes.iter_mut().flat_map(NodeLogs::values_mut) {
+        replica.forget_unserved(&starts);
+    }
     if tools.spoil == Some(Spoil::Record) {
         spoil_record(&mut nodes[0]);
     }
     wrong.extend(replicas::verify(&tools.binary, &directories)?);
-    let verdict = judge(&lines, &partitions, &nodes, &folder.join("history.jsonl"))?;
+    wrong.extend(removed_too_much(&scenario.load, &nodes));
+    let history = folder.join("history.jsonl");
+    let verdict = judge(&scenario.load, &lines, &nodes, &history)?;
     fs::remove_dir_all(&runs)?;
     Ok(Outcome {
         verdict,
@@ -231,10 +240,13 @@ impl Admin {
 
     fn create_topics(&self, plan: &LoadPlan) -> anyhow::Result<()> {
         for topic in 0..plan.topics {
-            let topic = NewTopic::new(&TopicName::new(&topic_name(topic))?)
+            let mut topic = NewTopic::new(&TopicName::new(&topic_name(topic))?)
                 .partitions(plan.partitions)
                 .replication_factor(REPLICAS)
                 .config("segment.bytes", plan.segment_bytes.to_string());
+            if let Some(bytes) = plan.retention_bytes {
+                topic = topic.config("retention.bytes", bytes.to_string());
+            }
             wait_for("a topic to be made", || {
                 let topic = topic.clone();
                 let made = self.inside(|client| client.wait(client.admin().create_topic(topic)));
@@ -249,15 +261,19 @@ impl Admin {
         Ok(())
     }
 
+    /// From where each partition is served.
+    fn starts(&self, partitions: &[Partition]) -> Option<BTreeMap<Partition, i64>> {
+        let start = |partition: &Partition| {
+            let at = topic_partition(partition);
+            let start = self.inside(move |it| it.wait(it.admin().offset(&at, StartAt::Earliest)));
+            Some((partition.clone(), i64::try_from(start.ok()?.0).ok()?))
+        };
+        partitions.iter().map(start).collect()
+    }
+
     /// Where each partition ends, if all of its replicas have all of it.
     fn rest(&self, partitions: &[Partition]) -> Option<Vec<u64>> {
-        let asked: Vec<TopicPartition> = partitions
-            .iter()
-            .map(|partition| TopicPartition {
-                topic: TopicName::new(&partition.topic).expect("we made it"),
-                partition: u32::try_from(partition.index).expect("we made it"),
-            })
-            .collect();
+        let asked: Vec<TopicPartition> = partitions.iter().map(topic_partition).collect();
         let told = self.inside(move |client| {
             let admin = client.admin();
             // The leaders of now are to be asked.
@@ -337,15 +353,28 @@ fn leaders(nodes: &[NodeLogs]) -> usize {
     of_group.values().sum()
 }
 
+/// Replicas that have less than retention must leave: the checker forgives whatever lay before a log's
+/// start. Half of it is demanded, since files hold more than values.
+fn removed_too_much(plan: &LoadPlan, nodes: &[NodeLogs]) -> impl Iterator<Item = String> {
+    let least = plan.retention_bytes.unwrap_or(0) / 2;
+    nodes.iter().flatten().filter_map(move |(_, replica)| {
+        let partition = replica.partition.as_ref()?;
+        let bytes = (replica.records.len() * plan.record_bytes) as u64;
+        let is_short = replica.start > 0 && bytes < least;
+        is_short.then(|| format!("{partition}: retention has left a replica only {bytes} bytes"))
+    })
+}
+
 /// Puts the lines of all clients and the final reads into one history, and judges it.
 fn judge(
+    plan: &LoadPlan,
     lines: &[PathBuf],
-    partitions: &[Partition],
     nodes: &[NodeLogs],
     path: &Path,
 ) -> anyhow::Result<Verdict> {
     let mut history = BufWriter::new(File::create(path)?);
-    let mut checker = Checker::new(Rules::default());
+    let (partitions, retention) = (partitions(plan), plan.retention_bytes.is_some());
+    let mut checker = Checker::new(Rules { retention });
     merge(lines, |line| {
         checker.observe(&read_event(line)?);
         Ok(writeln!(history, "{line}")?)

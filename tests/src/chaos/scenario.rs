@@ -37,6 +37,9 @@ pub(crate) struct Scenario {
     /// Options of all nodes: `KEY=VALUE`.
     #[serde(default)]
     pub(crate) options: Vec<String>,
+    /// Bytes of the largest packet that the network carries. QUIC goes by `quic.datagram_bytes`, too.
+    #[serde(default = "ethernet")]
+    pub(crate) mtu: u16,
     /// On what the nodes' data lie.
     #[serde(default)]
     pub(crate) disk: Disk,
@@ -84,6 +87,12 @@ pub(crate) struct LoadPlan {
     pub(crate) partitions: u32,
     /// `segment.bytes` of each: small, so that files are sealed and read back.
     pub(crate) segment_bytes: u64,
+    /// `retention.bytes` of each, if anything is ever removed.
+    pub(crate) retention_bytes: Option<u64>,
+    /// Whether a further consumer reads partitions from their start, again and again.
+    pub(crate) replay: bool,
+    /// Whether our producers draw a partition for each record, not for each burst.
+    pub(crate) scatter: bool,
     /// Bytes of a record's value.
     pub(crate) record_bytes: usize,
     /// Records a second of all producers together.
@@ -104,6 +113,9 @@ impl Default for LoadPlan {
             topics: 2,
             partitions: 3,
             segment_bytes: 4 << 20,
+            retention_bytes: None,
+            replay: false,
+            scatter: false,
             record_bytes: 64,
             rate: 3_000,
             quic: 2,
@@ -149,6 +161,10 @@ pub(crate) struct Listed {
 
 const fn three() -> usize {
     3
+}
+
+const fn ethernet() -> u16 {
+    1_500
 }
 
 const fn yes() -> bool {

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use highwater_client::{StartAt, TopicPartition};
+use highwater_client::StartAt;
 
-use super::{Shared, producer::connect, topic_name};
+use super::{Shared, producer::connect, topic_partition};
 use crate::clock::now;
 
 /// How long from an answer to the next question.
@@ -26,11 +26,7 @@ pub(super) fn run(client: u64, shared: &Shared) -> anyhow::Result<Vec<PathBuf>> 
             if shared.is_read.load(Ordering::Relaxed) {
                 break;
             }
-            let partition = &shared.partitions[place];
-            let at = TopicPartition {
-                topic: topic_name(partition),
-                partition: u32::try_from(partition.index)?,
-            };
+            let at = topic_partition(&shared.partitions[place]);
             let asked_at = now();
             // An error promises nothing, and demands nothing.
             if let Ok(latest) = admin.offset(&at, StartAt::Latest).await {

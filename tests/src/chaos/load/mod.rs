@@ -13,12 +13,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context;
-use highwater_client::{Client, ClientBuilder, TopicName};
+use highwater_client::{Client, ClientBuilder, TopicName, TopicPartition};
 use highwater_engine::testing::history::Partition;
 
 use super::net::Namespace;
 use super::recorder::Recorder;
 use super::scenario::LoadPlan;
+use consumer::Manner;
 
 pub(crate) use acks::{Acks, Outages};
 pub(crate) use python::{Library, find_python};
@@ -69,6 +70,10 @@ pub(crate) struct Shared {
     pub(crate) folder: PathBuf,
     /// Bytes of a record's value.
     pub(crate) record_bytes: usize,
+    /// Whether each record goes to a partition of its own drawing.
+    pub(crate) scatters: bool,
+    /// Whether old records are removed.
+    pub(crate) has_retention: bool,
 }
 
 /// One consumer's positions, by partition.
@@ -169,7 +174,7 @@ impl Load {
             let is_idempotent = number < plan.quic;
             load.produce(number, is_idempotent, rate, &places.ours, seed)?;
         }
-        load.read(&places.ours)?;
+        load.read(plan, &places.ours)?;
         for (number, library) in (0..).zip(libraries) {
             let Some(python) = python else { continue };
             load.foreign(number, library, rate, python, &places.others)?;
@@ -201,13 +206,14 @@ impl Load {
         Ok(())
     }
 
-    /// Two consumers of ours, by QUIC and by TCP, and one who asks for ends of logs.
-    fn read(&mut self, place: &Arc<Namespace>) -> anyhow::Result<()> {
-        for (number, quic) in [(0, true), (1, false)] {
+    /// Consumers of ours, and one who asks for ends of logs.
+    fn read(&mut self, plan: &LoadPlan, place: &Arc<Namespace>) -> anyhow::Result<()> {
+        let replay = plan.replay.then_some(Manner::Replay);
+        for (number, manner) in (0..).zip([Manner::Quic, Manner::Tcp].into_iter().chain(replay)) {
             let (shared, place) = (Arc::clone(&self.shared), Arc::clone(place));
             self.readers.push(thread("chaos-consumer", move || {
                 place.enter()?;
-                consumer::run(FIRST_CONSUMER + number, quic, &shared)
+                consumer::run(FIRST_CONSUMER + number, manner, &shared)
             })?);
         }
         let (shared, place) = (Arc::clone(&self.shared), Arc::clone(place));
@@ -282,7 +288,7 @@ const FIRST_CONSUMER: u64 = 100;
 const LISTER: u64 = 110;
 const FIRST_FOREIGN: u64 = 200;
 
-/// Consumers of ours, whose positions are known.
+/// Consumers of ours that read everything once: their positions are known.
 pub(crate) const CONSUMERS: usize = 2;
 
 /// Who of others writes.
@@ -314,6 +320,14 @@ fn join(clients: Vec<Running>) -> anyhow::Result<Vec<PathBuf>> {
         runs.extend(written.map_err(|_| anyhow::anyhow!("a client panicked"))??);
     }
     Ok(runs)
+}
+
+/// A partition as our client names it.
+pub(crate) fn topic_partition(partition: &Partition) -> TopicPartition {
+    TopicPartition {
+        topic: topic_name(partition),
+        partition: u32::try_from(partition.index).expect("we made it"),
+    }
 }
 
 fn topic_name(partition: &Partition) -> TopicName {

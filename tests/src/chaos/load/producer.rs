@@ -102,7 +102,7 @@ impl Producing {
             ticks.tick().await;
             owed += f64::from(self.rate) * TICK.as_secs_f64();
             // Bursts to one partition, so that batches have several records.
-            let partition = random.usize(..waits.len());
+            let mut partition = random.usize(..waits.len());
             while owed >= 1.0 {
                 owed -= 1.0;
                 recorder.borrow_mut().sends(now(), partition, value);
@@ -110,6 +110,9 @@ impl Producing {
                 // The collector lives as long as this side does.
                 let _ = waits[partition].send(Waiting { value, delivery });
                 value += 1;
+                if self.shared.scatters {
+                    partition = random.usize(..waits.len());
+                }
             }
         }
     }

@@ -139,6 +139,7 @@ impl Foreign {
             .args(["--first-value", &first_value(self.client).to_string()])
             .args(["--record-bytes", &self.shared.record_bytes.to_string()])
             .args(["--rate", &self.rate.to_string()])
+            .args(self.shared.has_retention.then_some("--retention"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(std::fs::File::create(log)?);

@@ -50,7 +50,11 @@ pub(crate) fn is_possible() -> Result<(), String> {
 }
 
 /// Namespaces with a router between them.
-pub(crate) fn connect(ends: usize, seed: u64) -> anyhow::Result<(Vec<Namespace>, Router)> {
+pub(crate) fn connect(
+    ends: usize,
+    mtu: u16,
+    seed: u64,
+) -> anyhow::Result<(Vec<Namespace>, Router)> {
     let mut namespaces = Vec::new();
     let mut devices = Vec::new();
     for end in 0..ends {
@@ -60,7 +64,7 @@ pub(crate) fn connect(ends: usize, seed: u64) -> anyhow::Result<(Vec<Namespace>,
             let device = tun::open(DEVICE).context("a TUN device")?;
             ip(&["link", "set", "lo", "up"])?;
             ip(&["addr", "add", &format!("{address}/24"), "dev", DEVICE])?;
-            ip(&["link", "set", DEVICE, "up"])?;
+            ip(&["link", "set", DEVICE, "mtu", &mtu.to_string(), "up"])?;
             anyhow::Ok(device)
         })?;
         devices.push(device);

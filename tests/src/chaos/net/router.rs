@@ -14,8 +14,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::link::Link;
 use super::{end_of, packet};
 
-/// More than a device's longest packet, which has 1,500 bytes.
-const PACKET_BYTES_MAX: usize = 2_048;
+/// More than the longest packet that IP has.
+const PACKET_BYTES_MAX: usize = 64 << 10;
 
 /// How many packets a link holds back or has on its way; further ones are lost, as in a real
 /// queue.
@@ -197,11 +197,12 @@ impl Carrier {
     }
 
     fn run(&mut self) {
+        let mut bytes = vec![0; PACKET_BYTES_MAX];
         while !self.shared.is_over.load(Ordering::Relaxed) {
             self.wait();
             self.look_at_faults();
             for from in 0..self.devices.len() {
-                self.take_from(from);
+                self.take_from(from, &mut bytes);
             }
             self.deliver();
             let carried = self.shared.carried.lock();
@@ -258,11 +259,10 @@ impl Carrier {
         }
     }
 
-    fn take_from(&mut self, from: usize) {
-        let mut bytes = [0; PACKET_BYTES_MAX];
+    fn take_from(&mut self, from: usize, bytes: &mut [u8]) {
         for _ in 0..BURST {
             // Nothing there, or the device is down for a moment: the next turn sees.
-            let Ok(len) = (&self.devices[from]).read(&mut bytes) else {
+            let Ok(len) = (&self.devices[from]).read(bytes) else {
                 return;
             };
             let packet = &bytes[..len];

@@ -83,7 +83,8 @@ impl TopicDescription {
 pub struct PartitionDescription {
     /// The broker that leads it, if there is one.
     pub leader: Option<i32>,
-    /// The leader's epoch, -1 if unknown.
+    /// The epoch of the last leader that the broker knows of; -1 if it tells none. Highwater says 0
+    /// while it knows of no election.
     pub leader_epoch: i32,
     /// The brokers that hold it.
     pub replicas: Vec<i32>,
@@ -116,6 +117,15 @@ impl Metadata {
 
     pub(crate) fn topic(&self, name: &TopicName) -> Option<&Arc<TopicDescription>> {
         self.topics.get(name)
+    }
+
+    /// Whether a response has come since `older`, and each of these topics was described since.
+    fn is_newer_than(&self, older: &Metadata, topics: &[TopicName]) -> bool {
+        let is_new = |name| match (self.topic(name), older.topic(name)) {
+            (Some(now), Some(then)) => !Arc::ptr_eq(now, then),
+            (now, _) => now.is_some(),
+        };
+        self.generation > older.generation && topics.iter().all(is_new)
     }
 
     /// Who leads a partition, as far as is known.
@@ -346,11 +356,9 @@ impl Cluster {
     /// Asks for some topics again, unless somebody else did meanwhile. No topics: brokers only. Never
     /// creates one: it may have been deleted since somebody used it.
     pub(crate) async fn refresh(&self, topics: &[TopicName]) -> Result<(), CallError> {
-        let seen = self.metadata().generation;
+        let seen = self.metadata();
         let _turn = self.refreshing.lock().await;
-        let metadata = self.metadata();
-        let known = topics.iter().all(|name| metadata.topics.contains_key(name));
-        if metadata.generation > seen && known {
+        if self.metadata().is_newer_than(&seen, topics) {
             return Ok(());
         }
         let topics = topics.iter().map(requested_topic).collect();

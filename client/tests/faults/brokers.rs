@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::{Client, ConsumeError, MetadataError, Offset, Record, StartAt, TopicName};
+use highwater_client::{
+    Client, ConsumeError, MetadataError, Offset, Record, StartAt, TopicName, TopicPartition,
+};
 
 use crate::support::Cluster;
 use crate::{PATIENCE, connect, connect_in_memory, eventually, partition, send_numbers, topic};
@@ -304,4 +306,33 @@ async fn a_leader_that_cannot_be_dialled_is_left_for_its_successor() {
         }
     };
     tokio::time::timeout(PATIENCE, read).await.unwrap();
+}
+
+/// Who waited for another's question has its answer only if that was about the same topics.
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_is_found_while_others_keep_asking_about_other_topics() {
+    let cluster = Cluster::start_in_memory(2, &[("t", 1)]);
+    let client = connect_in_memory(&cluster).await;
+    cluster.move_leader("t", 0, 0);
+    let producer = client.producer().build();
+    let send = async || {
+        let sent = producer.send(Record::new(&topic()).value("on")).await;
+        sent.unwrap().await.unwrap();
+    };
+    send().await;
+
+    cluster.hold_metadata(Duration::from_millis(200));
+    let mut consumer = client.consumer().build();
+    tokio::spawn(async move {
+        for number in 0.. {
+            let topic = TopicName::new(&format!("other-{number}")).unwrap();
+            let other = TopicPartition {
+                topic,
+                partition: 0,
+            };
+            consumer.assign(other, StartAt::Earliest).await.unwrap();
+        }
+    });
+    cluster.move_leader("t", 0, 1);
+    send().await;
 }

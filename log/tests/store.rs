@@ -527,9 +527,11 @@ fn retention_leaves_as_many_bytes_as_it_was_told() {
             if let Some(start) = node.store.retention_start(GROUP, &retention, 0) {
                 node.store.set_log_start(GROUP, start).unwrap();
                 removals += 1;
-                // Files hold a little more than their entries' bodies, and the last sealed one stays.
-                let right = bytes * 9 / 10..bytes.max(file_bytes) + file_bytes;
-                let kept = (node.read_all(GROUP).len() * ENTRY_BYTES) as u64;
+                // Files hold a little more than their entries' bodies.
+                let right = bytes * 9 / 10..bytes + file_bytes;
+                let entries = node.read_all(GROUP);
+                let served = entries.iter().filter(|entry| entry.base_offset >= start);
+                let kept = (served.count() * ENTRY_BYTES) as u64;
                 assert!(right.contains(&kept), "{kept} of {bytes}");
             }
         }

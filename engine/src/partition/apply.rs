@@ -56,7 +56,7 @@ impl Partition {
                 self.send(env, to, session, lane, message);
             }
             Output::Committed { index } => self.committed(env, index),
-            Output::ReadReady { read, index } => self.barrier_ready(env.effects, read, index),
+            Output::ReadReady { read, index } => self.barrier_ready(env, read, index),
             Output::ReadFailed { read } => self.barrier_failed(env.effects, read),
             Output::RoleChanged { term, role, leader } => {
                 self.role_changed(env, term, role, leader);
@@ -302,7 +302,7 @@ impl Partition {
     }
 
     /// A point in the log where reads are linearizable.
-    fn barrier_ready(&mut self, effects: &mut Effects, read: ReadId, index: LogIndex) {
+    fn barrier_ready<S: Storage>(&mut self, env: &mut Env<'_, S>, read: ReadId, index: LogIndex) {
         let Some((origin, wanted)) = self.waiting.barriers.remove(&read) else {
             return;
         };
@@ -322,9 +322,10 @@ impl Partition {
                 leader_epoch: Some(positions::epoch(self.raft.term())),
             }),
             ReadPoint::Beyond(offset) => self.fetched_beyond(offset),
+            ReadPoint::EpochEnd(epoch) => self.epoch_end(env, epoch),
             ReadPoint::Refused(error) => Err(OpError::Producer(error)),
         };
-        effects.done.push((origin, result));
+        env.effects.done.push((origin, result));
     }
 
     fn barrier_failed(&mut self, effects: &mut Effects, read: ReadId) {

@@ -70,7 +70,7 @@ impl Partition {
             Op::EpochEnd {
                 epoch,
                 current_leader_epoch,
-            } => self.epoch_end(env, epoch, current_leader_epoch),
+            } => return self.find_epoch_end(env, origin, epoch, current_leader_epoch),
             Op::Barrier => return self.read_point(env, origin, ReadPoint::Barrier),
             Op::Transfer { to } => self.transfer(env, to),
             Op::Status => Ok(Outcome::Status(self.status())),
@@ -234,16 +234,29 @@ impl Partition {
         }
     }
 
-    fn epoch_end<S: Storage>(
-        &self,
-        env: &Env<'_, S>,
+    fn find_epoch_end<S: Storage>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        origin: Origin,
         epoch: LeaderEpoch,
         current: Option<LeaderEpoch>,
-    ) -> OpResult {
+    ) {
         if !self.is_leader() {
-            return Err(self.not_leader());
+            return env.effects.done.push((origin, Err(self.not_leader())));
         }
-        self.check_epoch(current)?;
+        if let Err(error) = self.check_epoch(current) {
+            return env.effects.done.push((origin, Err(error)));
+        }
+        // Even a deposed leader has all that was committed of its own epoch and those before. But
+        // its end would be a truncation to a consumer that has read a later one from its successor.
+        if epoch > positions::epoch(self.raft.term()) {
+            return self.read_point(env, origin, ReadPoint::EpochEnd(epoch));
+        }
+        let end = self.epoch_end(env, epoch);
+        env.effects.done.push((origin, end));
+    }
+
+    pub(super) fn epoch_end<S: Storage>(&self, env: &Env<'_, S>, epoch: LeaderEpoch) -> OpResult {
         let term = highwater_log::Term(epoch.get());
         let end = env.store.epoch_end(self.group, term);
         let end = end.map_err(|error| self.read_failed(error))?;
@@ -341,6 +354,8 @@ impl Partition {
     pub(super) fn check_epoch(&self, asked: Option<LeaderEpoch>) -> Result<(), OpError> {
         let current = positions::epoch(self.raft.term());
         match asked {
+            // Who has woken a new partition could not know of its first leader, and has missed nothing.
+            Some(LeaderEpoch::ZERO) if current.get() == 1 => Ok(()),
             Some(asked) if asked < current => Err(OpError::FencedLeaderEpoch { asked, current }),
             Some(asked) if asked > current => Err(OpError::UnknownLeaderEpoch { asked, current }),
             _ => Ok(()),

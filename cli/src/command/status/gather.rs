@@ -36,7 +36,7 @@ pub(super) struct Partition {
     pub(super) topic: TopicName,
     pub(super) number: u32,
     pub(super) leader: Option<i32>,
-    /// -1 if nobody has led it yet.
+    /// 0 if nobody has led it yet, -1 if the broker tells none.
     pub(super) leader_epoch: i32,
     pub(super) replicas: Vec<i32>,
     /// Nothing if nobody could tell.
@@ -211,7 +211,7 @@ impl Partition {
             Err(CallError::Refused {
                 error: ErrorCode::NotLeaderOrFollower,
                 ..
-            }) if self.leader_epoch < 0 => self.lag = Lag::NeverUsed,
+            }) if self.leader_epoch <= 0 => self.lag = Lag::NeverUsed,
             Err(CallError::Refused {
                 error: ErrorCode::UnknownTopicOrPartition,
                 ..

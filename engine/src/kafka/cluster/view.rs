@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_consensus::NodeId;
 use highwater_protocol::ErrorCode;
+use highwater_record::LeaderEpoch;
 
 use super::config::KafkaConfig;
 use crate::controller::{Controller, NodeRegistration, PartitionPlace, Topic};
@@ -19,14 +20,6 @@ pub(super) struct View {
     pub(super) state: Controller,
     leaders: BTreeMap<GroupId, LeaderHint>,
     reachable: BTreeSet<NodeId>,
-}
-
-/// Who leads a partition, for metadata.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Leader {
-    pub(super) node: NodeId,
-    /// -1 if nobody has been elected yet.
-    pub(super) epoch: i32,
 }
 
 impl View {
@@ -101,17 +94,21 @@ impl View {
 
     /// Who leads a partition, or is to: of a partition that nobody has elected a leader for, the
     /// first live replica, which will campaign when it is asked. `None` if nobody can be asked.
-    pub(super) fn leader(&self, place: &PartitionPlace) -> Option<Leader> {
+    pub(super) fn leader(&self, place: &PartitionPlace) -> Option<NodeId> {
+        let is_reachable = |node: &NodeId| self.is_reachable(*node);
         match self.leaders.get(&place.group) {
-            Some(hint) => self.is_reachable(hint.leader).then_some(Leader {
-                node: hint.leader,
-                epoch: hint.epoch.to_wire(),
-            }),
-            None => {
-                let mut live = place.replicas.iter().filter(|n| self.is_reachable(**n));
-                live.next().map(|&node| Leader { node, epoch: -1 })
-            }
+            Some(hint) => Some(hint.leader).filter(is_reachable),
+            None => place.replicas.iter().copied().find(is_reachable),
         }
+    }
+
+    /// The epoch of the last leader that was heard of, though it may be gone; zero before the first.
+    ///
+    /// There always is one. Clients tell old metadata by their epoch (KIP-320), and take -1 for a
+    /// broker without epochs: they believe it, and librdkafka forgets the epoch that it knew.
+    pub(super) fn leader_epoch(&self, place: &PartitionPlace) -> LeaderEpoch {
+        let hint = self.leaders.get(&place.group);
+        hint.map_or(LeaderEpoch::ZERO, |hint| hint.epoch)
     }
 
     /// A topic by the name that a client sent.

@@ -449,6 +449,34 @@ fn three_nodes_create_from_anywhere_and_go_on_without_the_leader() {
 }
 
 #[test]
+fn metadata_have_an_epoch_before_the_first_leader_and_after_the_last() {
+    let mut nodes = Nodes::new(Shape {
+        nodes: 3,
+        shards: 1,
+        auto_create: true,
+    });
+    let told_by = |nodes: &mut Nodes, node: u32| {
+        let client = nodes.connect(node, 0);
+        let answer = nodes.ask(client, &metadata(&["t"]), 12);
+        let partition = &answer.topics[0].partitions[0];
+        (partition.leader_id.0, partition.leader_epoch)
+    };
+    let (leader, epoch) = told_by(&mut nodes, 1);
+    assert_eq!(epoch, 0);
+
+    let leader = u32::try_from(leader).unwrap();
+    let client = nodes.connect(leader, 0);
+    nodes.produce(client, "t", 0, &batch(nodes.wall_ms(), &["x"], None));
+    let survivor = leader % 3 + 1;
+    assert_eq!(told_by(&mut nodes, survivor).1, 1);
+
+    for node in (1..=3).filter(|node| *node != survivor) {
+        nodes.kill(NodeId(node));
+    }
+    assert_eq!(told_by(&mut nodes, survivor), (-1, 1));
+}
+
+#[test]
 fn hostile_bytes_close_the_connection_and_nothing_else() {
     let mut nodes = Nodes::single();
     let good = nodes.connect(1, 0);

@@ -168,6 +168,34 @@ fn s7_a_leader_that_is_cut_off_tells_no_latest_offset_and_gives_no_barrier() {
 }
 
 #[test]
+fn only_who_still_leads_tells_where_a_later_epoch_ends() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.ask(1, produce("a"));
+    let own = cluster.status(1).leader_epoch;
+    let later = own.next().unwrap();
+    let end_of = |epoch| Op::EpochEnd {
+        epoch,
+        current_leader_epoch: Some(own),
+    };
+    let own_end = Some(Ok(Outcome::EpochEnd {
+        epoch: Some(own),
+        end_offset: Some(Offset(1)),
+    }));
+    assert_eq!(cluster.ask(1, end_of(later)), own_end);
+
+    cluster.cut(1);
+    let [of_own, of_later] = [own, later].map(|epoch| cluster.submit(1, end_of(epoch)));
+    cluster.run(4 * SECOND);
+    assert_eq!(cluster.answer(of_own), own_end);
+    let answer = cluster.answer(of_later);
+    assert!(
+        matches!(answer, Some(Err(OpError::NotLeader { .. }))),
+        "{answer:?}"
+    );
+}
+
+#[test]
 fn a_new_leader_knows_no_latest_offset_before_it_has_committed_in_its_term() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
@@ -440,17 +468,22 @@ fn what_one_node_led_is_left_to_all_others_alike() {
 #[test]
 fn an_asker_that_believes_in_another_epoch_is_told() {
     let mut cluster = Cluster::new(1);
-    cluster.ask(1, produce("a"));
-    let current = cluster.status(1).leader_epoch;
     let asked = |epoch: u32| Op::ListOffset {
         spec: OffsetSpec::Earliest,
         current_leader_epoch: LeaderEpoch::new(epoch),
     };
-    let older = cluster.ask(1, asked(current.get() - 1));
-    assert!(matches!(
-        older,
-        Some(Err(OpError::FencedLeaderEpoch { .. }))
-    ));
+    let first = cluster.ask(1, asked(0));
+    assert!(matches!(first, Some(Ok(Outcome::Listed { .. }))));
+
+    cluster.restart(1);
+    cluster.ask(1, produce("a"));
+    let current = cluster.status(1).leader_epoch;
+    for older in [0, current.get() - 1] {
+        assert!(matches!(
+            cluster.ask(1, asked(older)),
+            Some(Err(OpError::FencedLeaderEpoch { .. }))
+        ));
+    }
     let newer = cluster.ask(1, asked(current.get() + 1));
     assert!(matches!(
         newer,

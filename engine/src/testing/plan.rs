@@ -126,6 +126,8 @@ pub struct Plan {
     pub plain_producers: u32,
     /// How many consumers.
     pub consumers: u32,
+    /// Whether they ask now and then where the epoch of their last record ends (KIP-320).
+    pub consumers_validate: bool,
     /// How long producers wait between two batches, at most.
     pub pause_max: Duration,
     /// How long faults happen.
@@ -246,6 +248,7 @@ impl Plan {
             pipelined_producers: pipelined.u32(0..=2),
             plain_producers: rng.u32(0..=2),
             consumers: rng.u32(1..=4),
+            consumers_validate: stream(seed, "validation").u8(..3) == 0,
             pause_max: pause_max(seed, batch_records_max),
             turbulence: Duration::from_secs(60),
             acked_min: 1_000,

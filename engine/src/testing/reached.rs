@@ -69,6 +69,7 @@ pub const REACHABLE: &[&str] = &[
     "a client's connection breaks before the answer",
     "a client's node dies before the answer",
     "a consumer goes on at the log start",
+    "a consumer is told where its epoch ends",
     "a fetch finds records",
     "a fetch is not answered in time",
     "a fetch is out of range",

@@ -1,11 +1,13 @@
 //! Consumers: from the front to the end of a partition, then waiting at its end; in between they
-//! ask where the end is.
+//! ask where the end is, and whether what they have read is still there.
 
 use bytes::Bytes;
 use highwater_protocol::messages::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, TopicName,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, OffsetForLeaderEpochRequest,
+    OffsetForLeaderPartition, OffsetForLeaderTopic, TopicName,
 };
 use highwater_protocol::{ErrorCode, FetchPartition, FetchRequest, FetchTopic};
+use highwater_record::{BatchLimits, LeaderEpoch, RecordBatch, SplitBatches};
 
 use super::super::history::{Action, History, Invocation, Partition, ReadRecord};
 use super::super::oracle::{Violation, demand};
@@ -14,6 +16,7 @@ use crate::NodeId;
 
 const FETCH_VERSION: i16 = 12;
 const LIST_VERSION: i16 = 7;
+const EPOCH_END_VERSION: i16 = 4;
 
 /// Kafka's numbers for the two ends of a log.
 const LATEST: i64 = -1;
@@ -24,6 +27,9 @@ const EARLIEST: i64 = -2;
 pub(in super::super) struct Consumer {
     seat: Seat,
     position: i64,
+    /// The epoch of the record before its position, if it has read that and validates.
+    epoch: Option<LeaderEpoch>,
+    validates: bool,
     /// What is under way in the history.
     open: Option<Invocation>,
     asked: Asked,
@@ -37,6 +43,7 @@ enum Asked {
     Records,
     Latest,
     Earliest,
+    EpochEnd(LeaderEpoch),
 }
 
 impl Consumer {
@@ -44,10 +51,17 @@ impl Consumer {
         Consumer {
             seat: Seat::new(process, partition),
             position: 0,
+            epoch: None,
+            validates: false,
             open: None,
             asked: Asked::Leader,
             is_lost: false,
         }
+    }
+
+    /// Whether it validates its position now and then (KIP-320).
+    pub(in super::super) fn validating(self, validates: bool) -> Consumer {
+        Consumer { validates, ..self }
     }
 
     pub(in super::super) fn position(&self) -> i64 {
@@ -66,6 +80,13 @@ impl Consumer {
         if self.is_lost {
             self.asked = Asked::Earliest;
             return self.list(leader, EARLIEST);
+        }
+        if let Some(epoch) = self.epoch
+            && scene.rng.u8(..4) == 0
+        {
+            self.asked = Asked::EpochEnd(epoch);
+            // Old metadata may send a consumer to any node.
+            return self.ask_epoch_end(scene.any_node(), epoch);
         }
         if scene.rng.u8(..4) == 0 {
             self.asked = Asked::Latest;
@@ -114,6 +135,20 @@ impl Consumer {
         wish(leader, &request, LIST_VERSION)
     }
 
+    fn ask_epoch_end(&self, node: NodeId, epoch: LeaderEpoch) -> Wish {
+        let partition = OffsetForLeaderPartition::default()
+            .with_partition(self.seat.partition.index)
+            .with_leader_epoch(epoch.to_wire())
+            .with_current_leader_epoch(-1);
+        let topic = OffsetForLeaderTopic::default()
+            .with_topic(TopicName(self.seat.topic()))
+            .with_partitions(vec![partition]);
+        let request = OffsetForLeaderEpochRequest::default()
+            .with_replica_id((-1).into())
+            .with_topics(vec![topic]);
+        wish(node, &request, EPOCH_END_VERSION)
+    }
+
     fn polled(
         &self,
         records: Vec<ReadRecord>,
@@ -149,6 +184,8 @@ impl Consumer {
             (Asked::Records, Some(answer)) => self.told_records(scene, answer),
             (Asked::Latest, Some(answer)) => self.told_latest(scene, answer),
             (Asked::Earliest, Some(answer)) => self.told_earliest(scene, answer),
+            (Asked::EpochEnd(epoch), Some(answer)) => self.told_epoch_end(scene, epoch, answer),
+            (Asked::EpochEnd(_), None) => Ok(()),
             (_, None) => {
                 scene.reached.hit("a fetch is not answered in time");
                 self.seat.lose_leader();
@@ -194,7 +231,31 @@ impl Consumer {
         let action = self.polled(records, Some(partition.high_watermark), None);
         self.close(|open| scene.history.ok(open, action));
         self.position = end.unwrap_or(self.position);
+        if self.validates && end.is_some() {
+            self.epoch = Some(the(last_epoch(&bytes), "a batch has its epoch")?);
+        }
         Ok(())
+    }
+
+    /// Only what is committed is read, so nobody may ever tell of a truncation.
+    fn told_epoch_end(
+        &self,
+        scene: &mut Scene<'_>,
+        epoch: LeaderEpoch,
+        answer: &Bytes,
+    ) -> Result<(), Violation> {
+        let answer = read::<OffsetForLeaderEpochRequest>(EPOCH_END_VERSION, answer)?;
+        let end = answer.topics.first().and_then(|it| it.partitions.first());
+        let end = the(end, "OffsetForLeaderEpoch names its partition")?;
+        if !ErrorCode::from_code(end.error_code).is_none() {
+            return Ok(());
+        }
+        scene.reached.hit("a consumer is told where its epoch ends");
+        demand(
+            end.leader_epoch == epoch.to_wire() && end.end_offset >= self.position,
+            "S6 what was read is never said to be cut",
+            || format!("{self:?} is told {end:?}"),
+        )
     }
 
     fn told_latest(&mut self, scene: &mut Scene<'_>, answer: &Bytes) -> Result<(), Violation> {
@@ -218,6 +279,7 @@ impl Consumer {
         let action = self.polled(Vec::new(), None, Some(offset));
         self.close(|open| scene.history.fail(open, action));
         self.position = offset;
+        self.epoch = None;
         Ok(())
     }
 
@@ -258,6 +320,13 @@ impl Consumer {
         };
         self.close(|open| history.info(open, action));
     }
+}
+
+/// The epoch of the last of some batches.
+fn last_epoch(bytes: &[u8]) -> Option<LeaderEpoch> {
+    let last = SplitBatches::new(bytes).last()?.ok()?;
+    let last = RecordBatch::parse(last, &BatchLimits::consumer()).ok()?;
+    last.header().leader_epoch()
 }
 
 /// What ListOffsets tells of the one partition.

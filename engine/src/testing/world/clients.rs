@@ -115,7 +115,8 @@ impl World {
         }
         for _ in 0..plan.consumers {
             let (process, partition) = any(rng);
-            clients.push(Client::Consumer(Consumer::new(process, partition)));
+            let consumer = Consumer::new(process, partition).validating(plan.consumers_validate);
+            clients.push(Client::Consumer(consumer));
         }
         for client in clients {
             let index = self.clients.len();

@@ -117,7 +117,9 @@ class Librdkafka:
     def consumer(self, partitions, retention):
         from confluent_kafka import Consumer, TopicPartition
 
+        # Its log says which epochs it believed in, and where it moved its position by itself.
         self.kafka = Consumer({**self.config, "group.id": "unused", "enable.auto.commit": False,
+                               "debug": "topic", "log_level": 7,
                                "auto.offset.reset": "earliest" if retention else "error"})
         self.kafka.assign([TopicPartition(topic, number, 0) for topic, number in partitions])
         return self

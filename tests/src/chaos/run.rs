@@ -111,15 +111,15 @@ fn attempt(
     let partitions = partitions(&scenario.load);
     let admin = Admin::connect(cluster)?;
     admin.create_topics(&scenario.load)?;
-    let runs = folder.join("runs");
-    fs::create_dir(&runs)?;
+    let clients = folder.join("clients");
+    fs::create_dir(&clients)?;
     let shared = Arc::new(Shared {
         reach: cluster.reach().clone(),
         acks: Acks::new(partitions.len()),
         reads: load::readings(partitions.len()),
         is_sent: AtomicBool::new(false),
         is_read: AtomicBool::new(false),
-        folder: runs.clone(),
+        folder: clients,
         record_bytes: scenario.load.record_bytes,
         scatters: scenario.load.scatter,
         has_retention: scenario.load.retention_bytes.is_some(),
@@ -161,7 +161,8 @@ fn attempt(
     wrong.extend(removed_too_much(&scenario.load, &nodes));
     let history = folder.join("history.jsonl");
     let verdict = judge(&scenario.load, &lines, &nodes, &history)?;
-    fs::remove_dir_all(&runs)?;
+    // The history has them now. What the clients have logged stays, should the run not be clean.
+    lines.iter().try_for_each(fs::remove_file)?;
     Ok(Outcome {
         verdict,
         wrong,

@@ -16,6 +16,7 @@ usage: chaos --scenario FILE|NAME|all [options]
   --seed S          instead of the scenario's; each further round has the next
   --binary FILE     the server; else target/debug/highwater beside this program
   --python FILE     a Python with confluent-kafka and kafka-python
+  --java DIR        what Maven has made of tests/clients/java: Kafka's own client takes part too
   --out DIR         where everything goes; else target/chaos
   --record          add a line for each round to docs/chaos-campaigns.csv, and add them up
   --list FILE       the same, to another list
@@ -29,6 +30,7 @@ pub(super) struct Wanted {
     pub(super) seed: Option<u64>,
     pub(super) binary: Option<PathBuf>,
     pub(super) python: Option<PathBuf>,
+    pub(super) java: Option<PathBuf>,
     pub(super) out: PathBuf,
     /// The list to which a line is added for each round.
     pub(super) list: Option<PathBuf>,
@@ -43,6 +45,7 @@ impl Wanted {
             seed: None,
             binary: None,
             python: None,
+            java: None,
             out: PathBuf::from("target/chaos"),
             list: None,
             spoil: None,
@@ -65,6 +68,7 @@ impl Wanted {
                 "--seed" => wanted.seed = Some(value.parse()?),
                 "--binary" => wanted.binary = Some(value.into()),
                 "--python" => wanted.python = Some(value.into()),
+                "--java" => wanted.java = Some(value.into()),
                 "--out" => wanted.out = value.into(),
                 "--list" => wanted.list = Some(value.into()),
                 "--spoil" => wanted.spoil = Some(value),

@@ -37,7 +37,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 
 use args::Wanted;
-use load::find_python;
+use load::{Installed, find_python};
 use run::{Spoil, Tools};
 use scenario::Scenario;
 
@@ -68,7 +68,15 @@ fn tools(wanted: &Wanted) -> anyhow::Result<Tools> {
     ensure!(binary.exists(), "{}: there is no server", binary.display());
     let python = find_python(wanted.python.as_deref());
     if python.is_none() {
-        eprintln!("no Python with confluent-kafka and kafka-python: our own clients only");
+        eprintln!("no Python with confluent-kafka and kafka-python: they take no part");
+    }
+    let java = wanted.java.clone();
+    if let Some(built) = &java {
+        ensure!(
+            built.join("classes/highwater/Chaos.class").exists(),
+            "{}: there is no client; mvn -f tests/clients/java/pom.xml package",
+            built.display()
+        );
     }
     let spoil = match wanted.spoil.as_deref() {
         None => None,
@@ -78,7 +86,7 @@ fn tools(wanted: &Wanted) -> anyhow::Result<Tools> {
     };
     Ok(Tools {
         binary: binary.canonicalize()?,
-        python,
+        installed: Installed { python, java },
         spoil,
     })
 }

@@ -38,8 +38,8 @@ use crate::history::{read_event, write_event};
 pub(crate) struct Tools {
     /// The server.
     pub(crate) binary: PathBuf,
-    /// A Python with the libraries of others, if there is one.
-    pub(crate) python: Option<PathBuf>,
+    /// The clients of others.
+    pub(crate) installed: load::Installed,
     /// What is done to a replica's data before it is read: to see that it is noticed.
     pub(crate) spoil: Option<Spoil>,
 }
@@ -125,8 +125,8 @@ fn attempt(
         has_retention: scenario.load.retention_bytes.is_some(),
         partitions: partitions.clone(),
     });
-    let python = tools.python.as_deref();
-    let mut load = Load::start(&scenario.load, shared, cluster.places(), python, seed)?;
+    let installed = &tools.installed;
+    let mut load = Load::start(&scenario.load, shared, cluster.places(), installed, seed)?;
     let begin = Instant::now();
     injector.run(cluster, lasts, |at, injector, cluster| {
         say(at, injector, cluster, &load);

@@ -2,11 +2,11 @@
 
 mod acks;
 mod consumer;
+mod foreign;
 mod lister;
 mod producer;
-mod python;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -22,7 +22,8 @@ use super::scenario::LoadPlan;
 use consumer::Manner;
 
 pub(crate) use acks::{Acks, Outages};
-pub(crate) use python::{Library, find_python};
+use foreign::Library;
+pub(crate) use foreign::{Installed, find_python};
 
 /// How long a broker may take to connect or answer before a client gives the connection up.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -153,12 +154,12 @@ pub(crate) struct Places {
 }
 
 impl Load {
-    /// Starts what the plan says. Without a Python of its own there are only our clients.
+    /// Starts what the plan says, as far as it is installed.
     pub(crate) fn start(
         plan: &LoadPlan,
         shared: Arc<Shared>,
         places: &Places,
-        python: Option<&Path>,
+        installed: &Installed,
         seed: u64,
     ) -> anyhow::Result<Self> {
         let mut load = Self {
@@ -166,7 +167,7 @@ impl Load {
             producers: Vec::new(),
             readers: Vec::new(),
         };
-        let libraries = libraries(plan, python.is_some());
+        let libraries = installed.libraries(plan)?;
         let all = plan.quic + plan.plain + u32::try_from(libraries.len())?;
         anyhow::ensure!(all > 0, "nobody writes");
         let rate = (plan.rate / all).max(1);
@@ -176,8 +177,7 @@ impl Load {
         }
         load.read(plan, &places.ours)?;
         for (number, library) in (0..).zip(libraries) {
-            let Some(python) = python else { continue };
-            load.foreign(number, library, rate, python, &places.others)?;
+            load.foreign(number, &library, rate, &places.others)?;
         }
         Ok(load)
     }
@@ -228,25 +228,23 @@ impl Load {
     fn foreign(
         &mut self,
         number: u64,
-        library: Library,
+        library: &Library,
         rate: u32,
-        python: &Path,
         place: &Arc<Namespace>,
     ) -> anyhow::Result<()> {
-        for role in [python::Role::Produce, python::Role::Consume] {
-            let client = python::Foreign {
-                client: FIRST_FOREIGN + 2 * number + u64::from(role == python::Role::Consume),
+        for role in [foreign::Role::Produce, foreign::Role::Consume] {
+            let client = foreign::Foreign {
+                client: FIRST_FOREIGN + 2 * number + u64::from(role == foreign::Role::Consume),
                 role,
-                library,
+                library: library.clone(),
                 rate,
-                python: python.to_owned(),
                 shared: Arc::clone(&self.shared),
                 place: Arc::clone(place),
             };
             let running = thread("chaos-foreign", move || client.run())?;
             match role {
-                python::Role::Produce => self.producers.push(running),
-                python::Role::Consume => self.readers.push(running),
+                foreign::Role::Produce => self.producers.push(running),
+                foreign::Role::Consume => self.readers.push(running),
             }
         }
         Ok(())
@@ -290,15 +288,6 @@ const FIRST_FOREIGN: u64 = 200;
 
 /// Consumers of ours that read everything once: their positions are known.
 pub(crate) const CONSUMERS: usize = 2;
-
-/// Who of others writes.
-fn libraries(plan: &LoadPlan, are_there: bool) -> Vec<Library> {
-    let of = |library, count: u32| (0..if are_there { count } else { 0 }).map(move |_| library);
-    let librdkafka = of(Library::Librdkafka, plan.librdkafka);
-    librdkafka
-        .chain(of(Library::KafkaPython, plan.kafka_python))
-        .collect()
-}
 
 /// The positions of consumers that have read nothing.
 pub(crate) fn readings(partitions: usize) -> Vec<Reading> {

@@ -1,7 +1,8 @@
-//! Clients of others: processes of `tests/clients/chaos_client.py`, which tell line by line what
-//! they are told.
+//! Clients of others: processes of `tests/clients/chaos_client.py` and of its like in Java, which
+//! tell line by line what they are told.
 
 use std::io::{BufRead, BufReader};
+use std::iter::repeat_n;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -14,24 +15,68 @@ use highwater_engine::testing::history::ReadRecord;
 use super::Shared;
 use crate::chaos::net::Namespace;
 use crate::chaos::recorder::{Recorder, first_value};
+use crate::chaos::scenario::LoadPlan;
 
 /// How often it is looked whether the client is to end.
 const GLANCE: Duration = Duration::from_millis(50);
 
-/// Whose client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Library {
+/// Where the clients of others are, as far as there are any.
+#[derive(Debug, Clone)]
+pub(crate) struct Installed {
+    /// A Python with confluent-kafka and kafka-python.
+    pub(crate) python: Option<PathBuf>,
+    /// What Maven has made of `tests/clients/java`.
+    pub(crate) java: Option<PathBuf>,
+}
+
+impl Installed {
+    /// A library for each pair of a producer and a consumer.
+    pub(super) fn libraries(&self, plan: &LoadPlan) -> anyhow::Result<Vec<Library>> {
+        let mut all = Vec::new();
+        if let Some(python) = &self.python {
+            for (library, pairs) in [
+                (Library::Librdkafka(python.clone()), plan.librdkafka),
+                (Library::KafkaPython(python.clone()), plan.kafka_python),
+            ] {
+                all.extend(repeat_n(library, usize::try_from(pairs)?));
+            }
+        }
+        all.extend(self.java.clone().map(Library::Java));
+        Ok(all)
+    }
+}
+
+/// Whose client, and where it is [`Installed`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Library {
     /// confluent-kafka.
-    Librdkafka,
+    Librdkafka(PathBuf),
     /// kafka-python.
-    KafkaPython,
+    KafkaPython(PathBuf),
+    /// Kafka's own.
+    Java(PathBuf),
 }
 
 impl Library {
-    const fn name(self) -> &'static str {
+    const fn name(&self) -> &'static str {
         match self {
-            Library::Librdkafka => "librdkafka",
-            Library::KafkaPython => "kafka-python",
+            Library::Librdkafka(_) => "librdkafka",
+            Library::KafkaPython(_) => "kafka-python",
+            Library::Java(_) => "java",
+        }
+    }
+
+    fn add_program(&self, command: &mut Command) {
+        match self {
+            Library::Librdkafka(python) | Library::KafkaPython(python) => {
+                let script = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/chaos_client.py");
+                command.arg(python).arg(script);
+            }
+            Library::Java(built) => {
+                let classes = format!("{0}/classes:{0}/lib/*", built.display());
+                let times = "-Dorg.slf4j.simpleLogger.showDateTime=true";
+                command.args(["java", times, "-cp", &classes, "highwater.Chaos"]);
+            }
         }
     }
 }
@@ -52,7 +97,6 @@ pub(super) struct Foreign {
     pub(super) library: Library,
     /// Records a second.
     pub(super) rate: u32,
-    pub(super) python: PathBuf,
     pub(super) shared: Arc<Shared>,
     pub(super) place: Arc<Namespace>,
 }
@@ -84,7 +128,7 @@ impl Foreign {
         let output = process.stdout.take().context("its output")?;
         let is_over = Arc::new(AtomicBool::new(false));
         let watch = self.watch(&mut process, &is_over);
-        // Both libraries are idempotent as they are configured.
+        // All libraries are idempotent as they are configured.
         let mut recorder = self.shared.recorder(self.client, true);
         let mut told = Ok(());
         for line in BufReader::new(output).lines() {
@@ -113,7 +157,6 @@ impl Foreign {
     }
 
     fn start(&self) -> anyhow::Result<Child> {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/chaos_client.py");
         let log = self
             .shared
             .folder
@@ -125,10 +168,9 @@ impl Foreign {
             .map(|it| it.to_string())
             .collect();
         let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL", "--"]);
+        self.library.add_program(&mut command);
         command
-            .args(["--pdeathsig", "KILL", "--"])
-            .arg(&self.python)
-            .arg(script)
             .arg(match self.role {
                 Role::Produce => "produce",
                 Role::Consume => "consume",
@@ -144,7 +186,7 @@ impl Foreign {
             .stdout(Stdio::piped())
             .stderr(std::fs::File::create(log)?);
         let process = self.place.inside(move || command.spawn());
-        process.context("setpriv and Python")
+        process.context("setpriv")
     }
 
     /// Closes the client's input when it is to end.

@@ -314,7 +314,10 @@ pub enum OpError {
     #[error("no replica of this partition is here")]
     UnknownGroup,
     /// Another replica leads, or none. Nothing was done; go there.
-    #[error("not the leader (leader: {leader:?}, epoch {epoch:?})")]
+    #[error("not the leader: {} in epoch {epoch}", match leader {
+        Some(node) => format!("node {} leads", node.0),
+        None => "none is known".to_owned(),
+    })]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,

@@ -85,7 +85,10 @@ pub enum NodeError {
     NoReplica(TopicPartition),
     /// Another replica leads the partition. Nothing was done; ask that node. If no leader is
     /// known, an election is under way: [`Node::leader`] waits for its end.
-    #[error("another node leads (node {leader:?})")]
+    #[error("not the leader: {}", match leader {
+        Some(node) => format!("node {node} leads"),
+        None => "none is known".to_owned(),
+    })]
     NotLeader {
         /// The leader's id, if known.
         leader: Option<u32>,

@@ -59,7 +59,7 @@ fn three_nodes_their_leaders_and_their_lag_are_shown() {
         .filter(|partition| partition["topic"] == "unused")
         .collect();
     assert_eq!(unused.len(), 1);
-    assert_eq!(unused[0]["leader_epoch"], 0, "to look at it elects nobody");
+    assert_eq!(unused[0]["leader_epoch"], -1, "to look at it elects nobody");
     assert_eq!(unused[0]["lag"], Value::Null);
 
     let nodes = status(&dev, "node");

@@ -83,8 +83,8 @@ impl TopicDescription {
 pub struct PartitionDescription {
     /// The broker that leads it, if there is one.
     pub leader: Option<i32>,
-    /// The epoch of the last leader that the broker knows of; -1 if it tells none. Highwater says 0
-    /// while it knows of no election.
+    /// The epoch of the last leader that the broker knows of. Highwater says -1 or 0 while it knows
+    /// of no election.
     pub leader_epoch: i32,
     /// The brokers that hold it.
     pub replicas: Vec<i32>,

@@ -354,7 +354,7 @@ impl Partition {
     pub(super) fn check_epoch(&self, asked: Option<LeaderEpoch>) -> Result<(), OpError> {
         let current = positions::epoch(self.raft.term());
         match asked {
-            // Who has woken a new partition could not know of its first leader, and has missed nothing.
+            // Who has woken an unused partition could not know of its first leader, and has missed nothing.
             Some(LeaderEpoch::ZERO) if current.get() == 1 => Ok(()),
             Some(asked) if asked < current => Err(OpError::FencedLeaderEpoch { asked, current }),
             Some(asked) if asked > current => Err(OpError::UnknownLeaderEpoch { asked, current }),

@@ -36,7 +36,7 @@ pub(super) struct Partition {
     pub(super) topic: TopicName,
     pub(super) number: u32,
     pub(super) leader: Option<i32>,
-    /// 0 if nobody has led it yet, -1 if the broker tells none.
+    /// -1 or 0 if nobody has led it yet.
     pub(super) leader_epoch: i32,
     pub(super) replicas: Vec<i32>,
     /// Nothing if nobody could tell.

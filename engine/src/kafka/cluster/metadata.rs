@@ -199,7 +199,10 @@ fn describe_partition(
         .with_error_code(code.code())
         .with_partition_index(index)
         .with_leader_id(broker_id(leader))
-        .with_leader_epoch(view.leader_epoch(place).to_wire())
+        .with_leader_epoch(
+            view.leader_epoch(place)
+                .map_or(-1, record::LeaderEpoch::to_wire),
+        )
         .with_replica_nodes(ids(None))
         .with_isr_nodes(ids(Some(true)))
         .with_offline_replicas(ids(Some(false)))

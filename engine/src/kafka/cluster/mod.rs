@@ -281,6 +281,7 @@ impl Desk {
             self.tell_groups(ops);
         }
         if followed.advanced {
+            self.view.handle_state();
             self.wake(now);
         }
     }
@@ -552,6 +553,7 @@ impl Cluster for Desk {
         match Controller::decode(&state) {
             Ok(state) => {
                 self.view.state = state;
+                self.view.handle_state();
                 self.restored = at;
                 self.groups_told = false;
                 self.wake(now);

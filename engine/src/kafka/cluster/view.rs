@@ -20,6 +20,8 @@ pub(super) struct View {
     pub(super) state: Controller,
     leaders: BTreeMap<GroupId, LeaderHint>,
     reachable: BTreeSet<NodeId>,
+    /// Groups from this one on were made after the state had become current.
+    new_from: Option<GroupId>,
 }
 
 impl View {
@@ -29,6 +31,7 @@ impl View {
             state: Controller::new(),
             leaders: BTreeMap::new(),
             reachable: BTreeSet::new(),
+            new_from: None,
         }
     }
 
@@ -46,6 +49,13 @@ impl View {
     pub(super) fn is_current(&self) -> bool {
         let own = &self.config.registration;
         self.state.node(own.node) == Some(own)
+    }
+
+    /// The state may have changed.
+    pub(super) fn handle_state(&mut self) {
+        if self.new_from.is_none() && self.is_current() {
+            self.new_from = Some(self.state.next_group());
+        }
     }
 
     pub(super) fn handle_leader(&mut self, hint: LeaderHint) {
@@ -102,13 +112,18 @@ impl View {
         }
     }
 
-    /// The epoch of the last leader that was heard of, though it may be gone; zero before the first.
+    /// The epoch of the last leader that was heard of, though it may be gone; else zero, or none for a
+    /// partition that was made while this node looked on.
     ///
-    /// There always is one. Clients tell old metadata by their epoch (KIP-320), and take -1 for a
-    /// broker without epochs: they believe it, and librdkafka forgets the epoch that it knew.
-    pub(super) fn leader_epoch(&self, place: &PartitionPlace) -> LeaderEpoch {
-        let hint = self.leaders.get(&place.group);
-        hint.map_or(LeaderEpoch::ZERO, |hint| hint.epoch)
+    /// Clients tell old metadata by their epoch (KIP-320). Told none, librdkafka forgets the one it
+    /// knew. That is wanted of a new partition only: it would else wait for the epoch that a deleted
+    /// topic of the same name had (its issue 4898).
+    pub(super) fn leader_epoch(&self, place: &PartitionPlace) -> Option<LeaderEpoch> {
+        match self.leaders.get(&place.group) {
+            Some(hint) => Some(hint.epoch),
+            None if self.new_from.is_some_and(|first| place.group >= first) => None,
+            None => Some(LeaderEpoch::ZERO),
+        }
     }
 
     /// A topic by the name that a client sent.

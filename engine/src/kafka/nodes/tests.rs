@@ -449,7 +449,7 @@ fn three_nodes_create_from_anywhere_and_go_on_without_the_leader() {
 }
 
 #[test]
-fn metadata_have_an_epoch_before_the_first_leader_and_after_the_last() {
+fn metadata_have_an_epoch_unless_the_partition_is_new() {
     let mut nodes = Nodes::new(Shape {
         nodes: 3,
         shards: 1,
@@ -462,7 +462,12 @@ fn metadata_have_an_epoch_before_the_first_leader_and_after_the_last() {
         (partition.leader_id.0, partition.leader_epoch)
     };
     let (leader, epoch) = told_by(&mut nodes, 1);
-    assert_eq!(epoch, 0);
+    assert_eq!(epoch, -1);
+
+    nodes.kill(NodeId(1));
+    nodes.start(NodeId(1));
+    nodes.run_until("it is back", Nodes::is_ready);
+    assert_eq!(told_by(&mut nodes, 1).1, 0, "it may have missed elections");
 
     let leader = u32::try_from(leader).unwrap();
     let client = nodes.connect(leader, 0);

@@ -331,14 +331,9 @@ fn come_to_rest(
 ) -> anyhow::Result<Vec<PathBuf>> {
     let mut lines = load.end_producers()?;
     let ends = wait_for("all replicas to have all", || admin.rest(partitions))?;
-    let shared = Arc::clone(load.shared());
     wait_for("all consumers to have read all", || {
-        let mut readers = shared.reads.iter();
-        let is_done = readers.all(|reading| {
-            let mut ends = ends.iter().enumerate();
-            ends.all(|(place, end)| reading.position(place) >= *end)
-        });
-        is_done.then_some(())
+        // One that has failed says why when it is ended.
+        (load.has_read(&ends) || load.has_failed()).then_some(())
     })?;
     lines.extend(load.end_readers()?);
     Ok(lines)

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use highwater_engine::testing::history::ReadRecord;
 
-use super::Shared;
+use super::{Reading, Shared};
 use crate::chaos::net::Namespace;
 use crate::chaos::recorder::{Recorder, first_value};
 use crate::chaos::scenario::LoadPlan;
@@ -97,6 +97,8 @@ pub(super) struct Foreign {
     pub(super) library: Library,
     /// Records a second.
     pub(super) rate: u32,
+    /// How far it has read, if it reads.
+    pub(super) reading: Arc<Reading>,
     pub(super) shared: Arc<Shared>,
     pub(super) place: Arc<Namespace>,
 }
@@ -225,13 +227,12 @@ impl Foreign {
             }
             ["R", at, partition, from, ref records @ ..] => {
                 let records = records.iter().map(|it| read_record(it));
-                let records = records.collect::<anyhow::Result<_>>()?;
-                recorder.polled(
-                    at.parse()?,
-                    self.place_of(partition)?,
-                    from.parse()?,
-                    records,
-                )
+                let records: Vec<_> = records.collect::<anyhow::Result<_>>()?;
+                let place = self.place_of(partition)?;
+                if let Some(last) = records.last() {
+                    self.reading.reached(place, last.offset + 1);
+                }
+                recorder.polled(at.parse()?, place, from.parse()?, records)
             }
             _ => bail!("a line that says nothing"),
         }

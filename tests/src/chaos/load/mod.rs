@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(crate) partitions: Vec<Partition>,
     /// What was acknowledged.
     pub(crate) acks: Acks,
-    /// How far each partition is known to have been read by every consumer.
+    /// How far each partition is known to have been read by every consumer of ours.
     pub(crate) reads: Vec<Reading>,
     /// Producers are to end.
     pub(crate) is_sent: AtomicBool,
@@ -94,9 +94,9 @@ impl Reading {
         self.positions[partition].fetch_max(offset, Ordering::Relaxed);
     }
 
-    /// The first offset that it has not read.
-    pub(crate) fn position(&self, partition: usize) -> u64 {
-        self.positions[partition].load(Ordering::Relaxed)
+    fn has_reached(&self, ends: &[u64]) -> bool {
+        let mut positions = self.positions.iter().zip(ends);
+        positions.all(|(position, end)| position.load(Ordering::Relaxed) >= *end)
     }
 }
 
@@ -142,6 +142,8 @@ pub(crate) struct Load {
     shared: Arc<Shared>,
     producers: Vec<Running>,
     readers: Vec<Running>,
+    /// How far the consumers of others are.
+    foreign_reads: Vec<Arc<Reading>>,
 }
 
 /// Where clients live.
@@ -166,6 +168,7 @@ impl Load {
             shared,
             producers: Vec::new(),
             readers: Vec::new(),
+            foreign_reads: Vec::new(),
         };
         let libraries = installed.libraries(plan)?;
         let all = plan.quic + plan.plain + u32::try_from(libraries.len())?;
@@ -232,11 +235,14 @@ impl Load {
         rate: u32,
         place: &Arc<Namespace>,
     ) -> anyhow::Result<()> {
+        let reading = Arc::new(Reading::new(self.shared.partitions.len()));
+        self.foreign_reads.push(Arc::clone(&reading));
         for role in [foreign::Role::Produce, foreign::Role::Consume] {
             let client = foreign::Foreign {
                 client: FIRST_FOREIGN + 2 * number + u64::from(role == foreign::Role::Consume),
                 role,
                 library: library.clone(),
+                reading: Arc::clone(&reading),
                 rate,
                 shared: Arc::clone(&self.shared),
                 place: Arc::clone(place),
@@ -271,6 +277,13 @@ impl Load {
     pub(crate) fn has_failed(&self) -> bool {
         let mut all = self.producers.iter().chain(&self.readers);
         all.any(JoinHandle::is_finished)
+    }
+
+    /// Whether each consumer that reads everything once has come to these ends of the partitions.
+    pub(crate) fn has_read(&self, ends: &[u64]) -> bool {
+        let foreign = self.foreign_reads.iter().map(Arc::as_ref);
+        let mut all = self.shared.reads.iter().chain(foreign);
+        all.all(|reading| reading.has_reached(ends))
     }
 }
 

@@ -89,7 +89,7 @@ fn footer(bytes: &[u8]) {
     if let Ok(mut footer) = Footer::decode(&bytes, &of) {
         // It was of the first version, and is written in the present one.
         footer.version = FOOTER_VERSION;
-        let again = Footer::decode(&footer.encode(&of, 8), &of);
+        let again = Footer::decode(&footer.encode(&of, 1), &of);
         assert_eq!(again.expect("what we write, we read"), footer);
     }
 }

@@ -472,6 +472,7 @@ fn an_asker_that_believes_in_another_epoch_is_told() {
         spec: OffsetSpec::Earliest,
         current_leader_epoch: LeaderEpoch::new(epoch),
     };
+    cluster.ask(1, produce("first"));
     let first = cluster.ask(1, asked(0));
     assert!(matches!(first, Some(Ok(Outcome::Listed { .. }))));
 

@@ -57,9 +57,12 @@ impl Raft {
         if !progress.beat_answered(now, round, exception.is_none()) {
             return;
         }
-        // Also of one that confirms nothing: it may keep a copy.
         if progress.is_stalled() {
-            self.restart_probe(from);
+            match exception {
+                None => self.ask_for_losses(from),
+                // It may keep a copy, but it may as well never answer, and so never free the window.
+                Some(_) => self.restart_probe(from),
+            }
         }
         // The slowest follower has caught up, perhaps, since the last commit.
         self.settle_tail();

@@ -41,7 +41,8 @@ pub enum Message {
         /// The leader's term.
         term: Term,
         /// The leader's attempt: after a mismatch it probes under the next number, and what is
-        /// still on its way under an older one is dropped by the follower.
+        /// still on its way under an older one is dropped by the follower. The next number is also how it
+        /// asks for an answer that is overdue.
         window: u64,
         /// The entry that precedes the first of `entries`.
         previous: EntryId,

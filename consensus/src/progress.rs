@@ -7,9 +7,9 @@ use smallvec::SmallVec;
 
 use crate::types::{BeatRound, LogIndex, Session};
 
-/// How many beats a leader waits for a sign of progress before it takes what is on its way for
-/// lost and probes. A probe costs a few bytes, and a slow follower answers where it stands, so
-/// nothing is sent twice for being slow.
+/// How many beats a leader waits for a sign of progress before it asks whether something was lost. That
+/// costs a few bytes, and nothing is sent twice for being slow. It must be so: reads have beats sent as
+/// fast as they are answered.
 const STALLED_BEATS_MAX: u32 = 4;
 
 /// How many unanswered beats are remembered: the first, and the last that left behind it.
@@ -55,8 +55,11 @@ pub(crate) struct Progress {
     pub(crate) verified: LogIndex,
     /// The highest index that was sent in this session, or named as the one before.
     sent_index: LogIndex,
-    /// The number of the attempt; an answer to an older one moves no mode.
+    /// The number under which it is sent to. A follower answers each new one.
     pub(crate) window: u64,
+    /// The number with which this attempt began; an answer to an older one moves no mode. Those since
+    /// have only asked again.
+    first_window: u64,
     /// Appends that are not yet synced there: last index and bytes of each.
     in_flight: VecDeque<(LogIndex, u64)>,
     in_flight_bytes: u64,
@@ -85,6 +88,7 @@ impl Progress {
             verified: LogIndex::ZERO,
             sent_index: LogIndex::ZERO,
             window: 1,
+            first_window: 1,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             allowance: u64::MAX,
@@ -102,6 +106,7 @@ impl Progress {
         let fresh = Progress::new(session, next, self.contact);
         *self = Progress {
             window: self.window + 1,
+            first_window: self.window + 1,
             allowance: self.allowance,
             ..fresh
         };
@@ -110,12 +115,29 @@ impl Progress {
     /// Looks again where the logs agree, at the entry before `next`; what is on its way no
     /// longer matters. Never below what is verified.
     pub(crate) fn become_probe(&mut self, next: LogIndex) {
+        self.repeat_probe(next);
+        self.first_window = self.window;
+    }
+
+    /// The same, but the answer to the last probe still counts: behind a long queue none would come
+    /// before the next one leaves.
+    pub(crate) fn repeat_probe(&mut self, next: LogIndex) {
         self.mode = Mode::Probe { waiting: false };
         self.next_index = next.max(self.verified.next());
-        self.window += 1;
         self.in_flight.clear();
         self.in_flight_bytes = 0;
+        self.demand_answer();
+    }
+
+    /// What is sent next is answered in any case.
+    pub(crate) fn demand_answer(&mut self) {
+        self.window += 1;
         self.stalled_beats = 0;
+    }
+
+    /// Whether an answer to `window` is one to this attempt.
+    pub(crate) fn is_current(&self, window: u64) -> bool {
+        (self.first_window..=self.window).contains(&window)
     }
 
     /// As [`Progress::become_probe`], but not before the next beat is answered.
@@ -260,9 +282,9 @@ impl Progress {
         }
     }
 
-    /// A beat was answered: whether something has been on its way for so long that it must be
-    /// taken for lost. So must be the acknowledgement of what it has received and does not vouch
-    /// for: it says so once, and once more when it is probed.
+    /// A beat was answered: whether something has been on its way for so long that it may be
+    /// lost. So may be the acknowledgement of what it has received and does not vouch
+    /// for: it says so once, and once more when it is asked.
     pub(crate) fn is_stalled(&mut self) -> bool {
         let expects_answer = match self.mode {
             Mode::Probe { waiting } | Mode::Base { waiting } => waiting,
@@ -291,6 +313,7 @@ impl crate::explore::Essence for Progress {
             verified,
             sent_index,
             window,
+            first_window,
             in_flight,
             in_flight_bytes,
             allowance,
@@ -302,7 +325,7 @@ impl crate::explore::Essence for Progress {
         } = self;
         (session, mode, next_index, match_index, sent_index, window).hash(to);
         (in_flight, in_flight_bytes, allowance).hash(to);
-        (verified, confirms_beats).hash(to);
+        (first_window, verified, confirms_beats).hash(to);
         (stalled_beats, rounds, confirmed_epoch).hash(to);
     }
 }

@@ -324,7 +324,7 @@ impl Raft {
             return Ok(());
         };
         progress.heard(now);
-        let is_current = window == progress.window;
+        let is_current = progress.is_current(window);
         match outcome {
             AppendOutcome::Accepted {
                 matched,
@@ -344,6 +344,9 @@ impl Raft {
                     self.continue_transfer(from);
                 }
             }
+            // It has said more since, in answer to a later question.
+            AppendOutcome::Conflict { at, .. }
+                if window < progress.window && at.index < progress.verified => {}
             AppendOutcome::Conflict { at, first } if is_current => {
                 if first > at.index || at.index < progress.verified {
                     return Err(malformed(from, "it refuses what it has taken"));
@@ -371,6 +374,24 @@ impl Raft {
         self.must_send();
     }
 
+    /// Nothing has moved for some beats: an empty append follows what is on its way, and is refused if any
+    /// of that was lost. Till then all of it stays in the window, or a follower whose disk is slow would be
+    /// sent one window after the other. It takes the same lane, since the follower drops what it overtakes.
+    pub(crate) fn ask_for_losses(&mut self, to: NodeId) {
+        let before = self.tail.before().index;
+        let Some(progress) = self.progress_mut(to) else {
+            return;
+        };
+        let lane = match progress.mode {
+            Mode::Probe { .. } => return self.restart_probe(to),
+            _ if progress.next_index <= before => return self.restart_probe(to),
+            Mode::Replicate => Lane::Append,
+            Mode::CatchUp { .. } | Mode::Base { .. } => Lane::Bulk,
+        };
+        progress.demand_answer();
+        self.send_entries(to, lane, Vec::new());
+    }
+
     /// What was on its way to `to` is taken for lost: probes from what is known to be there.
     pub(crate) fn restart_probe(&mut self, to: NodeId) {
         let last = self.tail.last().index;
@@ -387,7 +408,10 @@ impl Raft {
         } else {
             last.next()
         };
-        progress.become_probe(next.max(start));
+        match is_probing {
+            true => progress.repeat_probe(next.max(start)),
+            false => progress.become_probe(next.max(start)),
+        }
         self.must_send();
     }
 

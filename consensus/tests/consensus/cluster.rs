@@ -1,6 +1,6 @@
 //! A group whose network and disks do as they are told.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use highwater_consensus::{
@@ -750,6 +750,23 @@ impl Cluster {
             self.now += Duration::from_millis(25);
             self.beats_and_timeouts();
             self.settle();
+        }
+    }
+
+    /// As [`Cluster::run_for`], while what goes to `to` on one lane takes two seconds.
+    pub(crate) fn run_behind_queue(&mut self, ms: u64, to: u32, lane: Lane) {
+        let end = self.now + Duration::from_millis(ms);
+        let mut queue = VecDeque::new();
+        while self.now < end {
+            let is_slow = |p: &mut Packet| p.to == node(to) && p.lane == lane;
+            let due = self.now + Duration::from_secs(2);
+            queue.extend(self.packets.extract_if(.., is_slow).map(|p| (due, p)));
+            if queue.front().is_some_and(|(due, _)| *due <= self.now) {
+                self.deliver(queue.pop_front().unwrap().1);
+            } else if !self.step() {
+                self.now += Duration::from_millis(25);
+                self.beats_and_timeouts();
+            }
         }
     }
 

@@ -14,7 +14,7 @@ fn base(t: u32, window: u64, before: (u32, u64)) -> Message {
 }
 
 /// n1 leads with a log that starts behind the end of n3, which is down.
-fn beyond_n3(kept: u64) -> Cluster {
+pub(super) fn beyond_n3(kept: u64) -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.crash(3);

@@ -7,3 +7,4 @@ mod durability;
 pub(crate) mod elections;
 pub(crate) mod reads;
 pub(crate) mod replication;
+mod slowness;

@@ -304,7 +304,7 @@ fn p46_an_append_below_the_followers_log_start_is_answered_by_what_it_has() {
     assert!(synced >= index(50), "have up to {synced}");
 }
 
-fn lagging() -> Cluster {
+pub(super) fn lagging() -> Cluster {
     let membership = Membership::of_voters((1..=3).map(NodeId));
     let small = |config: &mut highwater_consensus::Config| {
         config.tail_entries_max = 4;

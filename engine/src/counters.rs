@@ -36,6 +36,8 @@ pub struct PartitionCounters {
     pub leaderships: u64,
     /// Leaderships given back to the replica that was placed first, after another led in its stead.
     pub leaderships_given_back: u64,
+    /// Hand-overs of leadership that were begun since the disk did not keep up with the followers'.
+    pub slow_disk_handovers: u64,
     /// Appends with entries sent to followers: consensus's, one per group, follower and batch
     /// of entries, of which a frame carries several groups'.
     pub appends_sent: u64,

@@ -37,7 +37,7 @@ use rustc_hash::FxHashMap;
 use crate::counters::{ShardCounters, ShardGauges, ShardReport, count};
 use crate::io::{Input, Now, Output, Turn};
 use crate::ops::{GroupId, OpId, OpQueue, ReplicaStatus};
-use crate::partition::{Effects, Env, Origin, Partition, Restored};
+use crate::partition::{Backlogs, Effects, Env, Origin, Partition, Restored};
 use crate::producer_state::ProducerCount;
 use crate::service::{Service, ServiceOutput};
 use crate::wall_clock::WallClock;
@@ -83,6 +83,7 @@ pub struct Shard<S: Storage, V: Service> {
     timeouts: Timeouts,
     links: Links,
     windows: Windows,
+    backlogs: Backlogs,
     kept: Kept,
     service: V,
     ops: OpQueue,
@@ -128,6 +129,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let mut shard = Shard {
             links: Links::new(&config),
             windows: Windows::new(config.peer_window_bytes),
+            backlogs: Backlogs::new(config.backlog_bytes),
             config,
             store,
             pool,
@@ -555,6 +557,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             pool: &self.pool,
             effects: &mut self.effects,
             windows: &mut self.windows,
+            backlogs: &self.backlogs,
             owner_state: &owner_state,
         };
         act(partition, &mut env);

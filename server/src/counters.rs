@@ -89,6 +89,8 @@ node_counters! {
     counter leaderships;
     /// Leaderships given back to the replica that was placed first, after another led in its stead.
     counter leaderships_given_back;
+    /// Hand-overs of leadership that were begun since the disk did not keep up with the followers'.
+    counter slow_disk_handovers;
     /// Appends with entries sent to followers, one per group, follower and batch of entries; a
     /// frame carries those of several groups.
     counter appends_sent;
@@ -319,6 +321,7 @@ impl NodeCounters {
         self.elections += partitions.elections;
         self.leaderships += partitions.leaderships;
         self.leaderships_given_back += partitions.leaderships_given_back;
+        self.slow_disk_handovers += partitions.slow_disk_handovers;
         self.appends_sent += partitions.appends_sent;
         self.appends_delayed += partitions.appends_delayed;
         self.append_entries_sent += partitions.append_entries_sent;

@@ -52,6 +52,9 @@ use crate::wall_clock;
 /// its last writes have ended.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);
 
+/// What part of a node's memory may be committed by its followers, and wait for its own disk.
+const BACKLOG_DIVISOR: usize = 4;
+
 /// How long the links may take to say goodbye to the peers.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
@@ -660,6 +663,7 @@ fn shard_config(common: &Common, id: ShardId, shards: u16) -> Result<ShardConfig
             ..Timing::default()
         },
         peer_window_bytes: window_bytes(shards),
+        backlog_bytes: common.pool.budget().limit() / BACKLOG_DIVISOR / usize::from(shards),
         controller,
         last_known_wall_ms: common.last_known_wall_ms,
     })

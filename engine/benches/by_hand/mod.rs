@@ -279,6 +279,7 @@ fn shard_config(id: NodeId, nodes: u32) -> ShardConfig {
             ..Timing::default()
         },
         peer_window_bytes: 16 << 20,
+        backlog_bytes: 64 << 20,
         controller: Some(controller),
         last_known_wall_ms: None,
     }

@@ -84,7 +84,7 @@ impl Partition {
         if !self.is_leader() {
             return Err(self.not_leader());
         }
-        if self.waiting.is_full() {
+        if self.waiting.is_full() || self.waits_for_disk(env.backlogs) {
             return Ok(Admitted::NoRoom);
         }
         match &mut queued.what {

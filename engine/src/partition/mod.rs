@@ -7,6 +7,7 @@
 
 mod admit;
 mod apply;
+mod backlog;
 mod beats;
 mod events;
 mod operate;
@@ -39,11 +40,13 @@ use crate::peer::Section;
 use crate::positions::{self, Positions};
 use crate::windows::Windows;
 
+pub(crate) use backlog::Backlogs;
 pub(crate) use beats::{KeptId, KeptPlace};
 pub(crate) use restore::Restored;
 pub use restore::condense;
 pub use state::{GroupState, GroupStateError};
 
+use backlog::Backlog;
 use preferred::GivingBack;
 use producers::Producers;
 use read::PendingRead;
@@ -73,6 +76,7 @@ pub(crate) struct Env<'a, S: Storage> {
     pub(crate) pool: &'a BufferPool,
     pub(crate) effects: &'a mut Effects,
     pub(crate) windows: &'a mut Windows,
+    pub(crate) backlogs: &'a Backlogs,
     /// The state of a group's owner and the last entry that it includes, if it keeps any.
     pub(crate) owner_state: &'a dyn Fn(GroupId) -> Option<(LogIndex, Buffer)>,
 }
@@ -157,6 +161,7 @@ pub(crate) struct Partition {
     supplier: repair::Supplier,
     making_way: repair::MakingWay,
     giving_back: GivingBack,
+    backlog: Option<Box<Backlog>>,
     /// Until when another is waited for that leadership was handed over to.
     successor_due: Duration,
     is_disk_full: bool,
@@ -198,6 +203,7 @@ impl Partition {
             supplier: repair::Supplier::default(),
             making_way: repair::MakingWay::default(),
             giving_back: GivingBack::default(),
+            backlog: None,
             successor_due: Duration::ZERO,
             is_disk_full: false,
             kept_place: None,
@@ -261,7 +267,8 @@ impl Partition {
         let retention = self.is_leader().then_some(self.retention_due);
         let held_until = self.waiting.held_until();
         let (giving_back, round) = (self.next_giving_back(), self.next_round());
-        [election, retention, held_until, giving_back, round]
+        let backlog = self.next_look_at_backlog();
+        [election, retention, held_until, giving_back, round, backlog]
             .into_iter()
             .flatten()
             .min()
@@ -287,6 +294,7 @@ impl Partition {
         // Its memory, too: there are thousands of replicas, and few have anything at a time.
         self.arriving = VecDeque::new();
         self.bases.clear();
+        self.note_backlog(env);
         if self.admit_queued(env) {
             self.apply_outputs(env);
             assert!(self.arriving.is_empty(), "what was proposed is put out");
@@ -392,6 +400,7 @@ impl Partition {
             });
         self.propose_retention(env);
         self.make_way(env);
+        self.look_at_backlog(env);
         self.give_back(env);
     }
 

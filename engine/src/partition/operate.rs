@@ -337,7 +337,7 @@ impl Partition {
 
     /// The voter with the longest log, if there is another one at all. Where several have it, groups
     /// take turns: a node that stops leaves what it led to all others alike.
-    fn best_successor(&self) -> Option<NodeId> {
+    pub(super) fn best_successor(&self) -> Option<NodeId> {
         let replicas = &self.spec.replicas;
         let others = replicas.iter().filter(|&&node| node != self.raft.node());
         let others = others.filter_map(|&node| Some((self.raft.match_index(node)?, node)));

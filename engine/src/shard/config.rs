@@ -29,6 +29,9 @@ pub struct ShardConfig {
     /// and not yet synced there. One append more may be, of whatever size. Links should have room for
     /// that, since what they drop is sent again only some beats later.
     pub peer_window_bytes: u64,
+    /// Bytes that may wait for this node's disk in all groups whose followers have committed ahead of it.
+    /// Beyond that these append no more, and hand leadership over if it lasts.
+    pub backlog_bytes: usize,
     /// The controller's group, as the cluster was formatted; only on the shard where it lives.
     pub controller: Option<GroupSpec>,
     /// What [`Shard::known_wall_ms`](crate::Shard::known_wall_ms) gave last in the node's life

@@ -313,6 +313,7 @@ mod tests {
             seed: 1,
             timing: Timing::default(),
             peer_window_bytes: 16 << 20,
+            backlog_bytes: 64 << 20,
             controller: None,
             last_known_wall_ms: None,
         });

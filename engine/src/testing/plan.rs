@@ -109,6 +109,8 @@ pub struct Plan {
     pub segment_bytes: u64,
     /// What a shard may have on its way to one peer, in bytes: in some runs a few batches only.
     pub peer_window_bytes: u64,
+    /// How far a shard's disk may be behind what it has committed as a leader, in bytes: in some runs a record.
+    pub backlog_bytes: usize,
     /// How long appends are gathered for spare followers: zero, a node's default, or the most that it allows.
     pub spare_follower_interval: Duration,
     /// The topics.
@@ -237,6 +239,10 @@ impl Plan {
             peer_window_bytes: match stream(seed, "window").u8(..4) {
                 0 => count(value_bytes_max) * batch_records_max,
                 _ => 16 << 20,
+            },
+            backlog_bytes: match stream(seed, "backlog").u8(..3) {
+                0 => value_bytes_max,
+                _ => 64 << 20,
             },
             spare_follower_interval: Duration::from_millis(
                 [0, 5, 100][stream(seed, "spare").usize(..3)],

@@ -109,6 +109,7 @@ pub const REACHABLE: &[&str] = &[
     "a follower's log starts anew behind the leader's start",
     "a leader gives way to one of a higher term",
     "leadership is given back",
+    "a leader hands over since its disk is slow",
     "a leader is chosen while another believes to lead",
     "a log ends earlier than before: a conflict is cut",
     "a node is wiped of a deleted topic",

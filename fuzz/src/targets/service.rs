@@ -178,6 +178,7 @@ fn shard_config() -> ShardConfig {
         seed: 7,
         timing: Timing::default(),
         peer_window_bytes: 16 << 20,
+        backlog_bytes: 64 << 20,
         controller: Some(GroupSpec {
             group: CONTROLLER,
             replicas: vec![NODE],

@@ -153,6 +153,7 @@ impl Nodes {
                 seed: seed + u64::from(shard),
                 timing: Timing::default(),
                 peer_window_bytes: 16 << 20,
+                backlog_bytes: 64 << 20,
                 controller: (shard == 0).then_some(controller),
                 last_known_wall_ms: None,
             };

@@ -15,6 +15,7 @@ use highwater_record::{
     RecordBatchBuilder, crc32c,
 };
 
+use super::stalling::{Stall, Stalling};
 use crate::counters::ShardReport;
 use crate::io::{Input, Now, Output, ShardId, Ticket};
 use crate::ops::{
@@ -30,6 +31,7 @@ use crate::shard::{Shard, ShardConfig, Timing};
 pub(super) const GROUP: GroupId = GroupId(5);
 
 pub(super) const PEER_WINDOW_BYTES: u64 = 2 << 20;
+pub(super) const BACKLOG_BYTES: usize = 1 << 20;
 
 /// The wall clock at the beginning, in milliseconds since the Unix epoch.
 const EPOCH_MS: i64 = 1_700_000_000_000;
@@ -42,8 +44,9 @@ const ASKED_BYTES_MAX: usize = 1_024;
 
 struct Node {
     disk: MemoryDisk,
+    stall: Stall,
     budget: Budget,
-    shard: Shard<MemoryStorage, NoService>,
+    shard: Shard<Stalling, NoService>,
 }
 
 pub(super) struct Cluster {
@@ -107,23 +110,28 @@ fn format(id: NodeId) -> MemoryDisk {
 }
 
 /// The first shard of a node that has two. The other is played by the test.
-pub(super) fn one_of_two(now: Now) -> Shard<MemoryStorage, NoService> {
+pub(super) fn one_of_two(now: Now) -> Shard<Stalling, NoService> {
     let id = NodeId(1);
-    open(id, &format(id), &Budget::new(BUDGET_BYTES), 2, None, now)
+    let (stall, budget) = (Stall::default(), Budget::new(BUDGET_BYTES));
+    open(id, &format(id), &stall, &budget, 2, None, now)
 }
 
 fn open(
     id: NodeId,
     disk: &MemoryDisk,
+    stall: &Stall,
     budget: &Budget,
     shards: u16,
     last_known_wall_ms: Option<i64>,
     now: Now,
-) -> Shard<MemoryStorage, NoService> {
+) -> Shard<Stalling, NoService> {
     let mut front = MemoryStorage::new(disk);
     let directory = Directory::open(&mut front, &Expected::default(), 1, 64 << 10).unwrap();
     drop(front);
-    let storage = MemoryStorage::new(disk);
+    let storage = Stalling {
+        storage: MemoryStorage::new(disk),
+        stall: stall.clone(),
+    };
     // The log's write buffers have a budget of their own here.
     let pool = BufferPool::new(Budget::new(BUDGET_BYTES), 4096);
     let config = StoreConfig {
@@ -142,6 +150,7 @@ fn open(
         seed: id.0.into(),
         timing: Timing::default(),
         peer_window_bytes: PEER_WINDOW_BYTES,
+        backlog_bytes: BACKLOG_BYTES,
         controller: None,
         last_known_wall_ms,
     };
@@ -175,9 +184,11 @@ impl Cluster {
         for id in (1..=count).map(NodeId) {
             let disk = format(id);
             let budget = Budget::new(BUDGET_BYTES);
-            let shard = open(id, &disk, &budget, 1, None, now);
+            let stall = Stall::default();
+            let shard = open(id, &disk, &stall, &budget, 1, None, now);
             let node = Node {
                 disk,
+                stall,
                 budget,
                 shard,
             };
@@ -227,7 +238,7 @@ impl Cluster {
         self.shard(id).push(create);
     }
 
-    fn shard(&mut self, id: NodeId) -> &mut Shard<MemoryStorage, NoService> {
+    fn shard(&mut self, id: NodeId) -> &mut Shard<Stalling, NoService> {
         &mut self.nodes.get_mut(&id).unwrap().shard
     }
 
@@ -432,6 +443,11 @@ impl Cluster {
     /// It is reached again.
     pub(super) fn mend(&mut self, number: u32) {
         self.cut.remove(&NodeId(number));
+    }
+
+    /// Whether nothing completes on a node's disk.
+    pub(super) fn stall(&mut self, number: u32, is_stalled: bool) {
+        self.nodes[&NodeId(number)].stall.set(is_stalled);
     }
 
     pub(super) fn drop_appends(&mut self, dropped: bool) {
@@ -662,7 +678,15 @@ impl Cluster {
         node.disk
             .power_cut(|_| highwater_log::storage::Keep::Nothing);
         damage(&node.disk);
-        let shard = open(id, &node.disk, &node.budget, 1, Some(known), now);
+        let shard = open(
+            id,
+            &node.disk,
+            &node.stall,
+            &node.budget,
+            1,
+            Some(known),
+            now,
+        );
         self.nodes.insert(id, Node { shard, ..node });
         self.host(id);
         self.session = Session(self.session.0 + 1);

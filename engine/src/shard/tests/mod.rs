@@ -1,6 +1,7 @@
 //! Shards over instant disks, their frames carried by hand: what each operation answers, and
 //! when.
 
+mod backlog;
 mod cluster;
 mod counters;
 mod holes;
@@ -12,6 +13,7 @@ mod repeats;
 mod restarts;
 mod retention;
 mod spare;
+mod stalling;
 mod windows;
 
 use std::time::Duration;

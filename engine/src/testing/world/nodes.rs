@@ -147,6 +147,7 @@ impl World {
                 ..Timing::default()
             },
             peer_window_bytes: self.plan.peer_window_bytes,
+            backlog_bytes: self.plan.backlog_bytes,
             controller: (shard == ShardId(0)).then_some(controller),
             last_known_wall_ms: self.nodes[&id].last_known_wall_ms,
         }

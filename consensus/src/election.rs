@@ -9,7 +9,7 @@
 //! - **stickiness** (thesis, section 4.2.3): whoever hears a leader grants nothing and adopts no
 //!   candidate's term, unless the leader itself asked for the election;
 //! - a vote is **sent when it is durable**, a candidate's own included: until then neither
-//!   request nor grant leaves (P03).
+//!   request nor grant leaves (P03). The time that this takes is not held against an election (F25).
 
 use std::time::Duration;
 
@@ -20,9 +20,13 @@ use crate::raft::Raft;
 use crate::role::Role;
 use crate::types::{EntryId, NodeId, Session, Term, WriteId};
 
+/// For how many of the longest election timeouts a candidate waits for its voters' disks at most.
+const DISK_TIMEOUTS_MAX: u32 = 4;
+
 /// A campaign: a pre-vote or an election.
 #[derive(Clone, Debug)]
 pub(crate) struct Campaign {
+    begun: Duration,
     /// When to give up and begin again.
     pub(crate) deadline: Duration,
     /// Those who have granted it.
@@ -44,8 +48,14 @@ pub(crate) struct Grant {
 
 impl Campaign {
     /// A campaign that nobody has granted yet; its own vote is durable with `write`.
-    pub(crate) fn new(deadline: Duration, write: WriteId, is_transfer: bool) -> Campaign {
+    pub(crate) fn new(
+        begun: Duration,
+        deadline: Duration,
+        write: WriteId,
+        is_transfer: bool,
+    ) -> Campaign {
         Campaign {
+            begun,
             deadline,
             granted: NodeSet::default(),
             write,
@@ -109,10 +119,24 @@ impl Raft {
             } else {
                 self.become_follower(now, self.hard.term, None);
             }
+        } else if !self.writes.is_durable(self.staged_write) {
+            // The next vote would only queue behind the last, and its term depose whom the others elect.
+            self.put_off_election(now);
         } else if self.is_sole_voter() {
             self.become_candidate(now, false);
         } else {
             self.become_pre_candidate(now);
+        }
+    }
+
+    fn put_off_election(&mut self, now: Duration) {
+        let deadline = self.draw_deadline(now);
+        match &mut self.role {
+            Role::Follower(follower) => follower.deadline = Some(deadline),
+            Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
+                campaign.deadline = deadline
+            }
+            Role::Leader(_) => {}
         }
     }
 
@@ -146,13 +170,17 @@ impl Raft {
 
     /// The disk has gone on: its own vote may count now, and requests may leave.
     pub(crate) fn own_vote_persisted(&mut self, now: Duration) {
-        let Role::Candidate(campaign) = &self.role else {
+        let Role::Candidate(campaign) = &mut self.role else {
             return;
         };
         let is_counted = campaign.granted.contains(self.config.node);
         if is_counted || !self.writes.is_durable(campaign.write) {
             return;
         }
+        // The voters' disks may be as slow as this one, and busy with something else.
+        let took = now.saturating_sub(campaign.begun);
+        let most = self.config.election_timeout_max * DISK_TIMEOUTS_MAX;
+        campaign.deadline += (took * 2).min(most);
         for voter in self.other_voters().iter() {
             self.ask(voter);
         }
@@ -338,6 +366,7 @@ impl crate::explore::Essence for Campaign {
     fn essence(&self, writes: &crate::writes::Writes, to: &mut impl std::hash::Hasher) {
         use std::hash::Hash;
         let Campaign {
+            begun: _,
             deadline: _,
             granted,
             write,

@@ -175,7 +175,7 @@ impl Raft {
     pub(crate) fn become_pre_candidate(&mut self, now: Duration) {
         assert!(self.may_campaign());
         let deadline = self.draw_deadline(now);
-        self.role = Role::PreCandidate(Campaign::new(deadline, WriteId::ZERO, false));
+        self.role = Role::PreCandidate(Campaign::new(now, deadline, WriteId::ZERO, false));
         self.announce_role();
         self.count_pre_vote(now, self.config.node);
         self.ask_for_pre_votes();
@@ -190,7 +190,7 @@ impl Raft {
         self.hard.vote = Some(self.config.node);
         let write = self.stage_hard_state();
         let deadline = self.draw_deadline(now);
-        self.role = Role::Candidate(Campaign::new(deadline, write, is_transfer));
+        self.role = Role::Candidate(Campaign::new(now, deadline, write, is_transfer));
         self.announce_role();
     }
 

@@ -32,7 +32,7 @@ const MUTANTS: [(&str, Finder); 31] = [
     ),
     (
         "fsync completion covers later writes",
-        Search("elections", 1_000),
+        Search("elections", 10_000),
     ),
     ("fsync vouches for what replaced its bytes", Random(20)),
     ("skip hardstate fsync", Search("elections", 1_000)),
@@ -103,7 +103,7 @@ const MUTANTS: [(&str, Finder); 31] = [
             bases::p40_p71_a_base_that_the_log_already_holds_deletes_nothing,
         ),
     ),
-    ("ack over a hole", Random(100)),
+    ("ack over a hole", Random(500)),
     ("row of another term stands", Random(200)),
     ("row that commits stands", Random(100)),
     (

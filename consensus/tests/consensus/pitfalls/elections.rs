@@ -198,6 +198,7 @@ fn p08d_pre_votes_of_a_term_that_is_over_elect_nobody() {
     cluster.isolate(1);
     cluster.campaign(1);
     cluster.inject(3, 1, vote_reply(5, false)).unwrap();
+    cluster.settle();
     cluster.campaign(1);
     cluster.inject(2, 1, pre_vote_reply(1, true)).unwrap();
     assert_eq!(cluster.raft(1).role(), RoleKind::PreCandidate);

@@ -78,3 +78,36 @@ fn nothing_stays_on_its_way_to_a_replica_that_takes_part_no_more() {
     }
     assert_eq!(cluster.raft(1).in_flight_bytes(node(3)), 0);
 }
+
+/// Each term would depose whom the others have elected meanwhile.
+#[test]
+fn f25_a_candidate_whose_disk_stands_still_raises_the_term_once() {
+    let mut cluster = Cluster::new(3);
+    cluster.hold(1, true);
+    for _ in 0..10 {
+        cluster.fall_silent();
+        cluster.call(1, |raft, now| raft.handle_timeout(now));
+        cluster.settle();
+    }
+    assert_eq!(cluster.raft(1).term().get(), 1);
+}
+
+#[test]
+fn f25_a_leader_is_elected_where_a_sync_takes_longer_than_an_election_timeout() {
+    for (seed, sync_ms) in (0..60).zip([1_000, 2_000, 5_000].into_iter().cycle()) {
+        let mut cluster = Cluster::with_seed(3, seed);
+        let mut busy_ms = [0; 3];
+        (1..=3).for_each(|n| cluster.hold(n, true));
+        while cluster.leader().is_none() {
+            assert!(cluster.now.as_millis() < 30 * sync_ms, "seed {seed}");
+            cluster.run_for(25);
+            for (n, busy_ms) in (1..=3).map(node).zip(&mut busy_ms) {
+                *busy_ms += 25 * u128::from(!cluster.disks[&n].queue.is_empty());
+                if *busy_ms == sync_ms {
+                    cluster.sync_one(n);
+                    *busy_ms = 0;
+                }
+            }
+        }
+    }
+}

@@ -9,6 +9,7 @@ mod admit;
 mod apply;
 mod backlog;
 mod beats;
+mod dormant;
 mod events;
 mod operate;
 mod preferred;
@@ -162,6 +163,8 @@ pub(crate) struct Partition {
     making_way: repair::MakingWay,
     giving_back: GivingBack,
     backlog: Option<Box<Backlog>>,
+    /// When it ceases to be [dormant], since another replica was asked.
+    wakes_at: Option<Duration>,
     /// Until when another is waited for that leadership was handed over to.
     successor_due: Duration,
     is_disk_full: bool,
@@ -204,6 +207,7 @@ impl Partition {
             making_way: repair::MakingWay::default(),
             giving_back: GivingBack::default(),
             backlog: None,
+            wakes_at: None,
             successor_due: Duration::ZERO,
             is_disk_full: false,
             kept_place: None,
@@ -245,25 +249,14 @@ impl Partition {
             .sum()
     }
 
-    /// Nothing was ever written here and nobody has asked: it elects nobody by itself, so that
-    /// thousands of unused partitions cost nothing (DESIGN.md section 4, Size). The controller's
-    /// group never sleeps.
-    fn is_dormant(&self) -> bool {
-        self.group != crate::ops::CONTROLLER
-            && self.raft.term() == consensus::Term::ZERO
-            && self.raft.last() == consensus::EntryId::ZERO
-            && self.raft.role() == RoleKind::Follower
-            && self.waiting.held.is_empty()
-    }
-
     /// When it is to be looked at again, if nothing happens before. `is_heard`: it leads, and need
     /// not look by itself whether a quorum hears it.
     pub(crate) fn next_timeout(&self, is_heard: bool) -> Option<Duration> {
         if self.frozen.is_some() {
             return None;
         }
-        let is_asleep = self.is_dormant() || self.is_waited_for() || is_heard;
-        let election = self.raft.next_timeout().filter(|_| !is_asleep);
+        let is_asleep = self.is_waited_for() || is_heard;
+        let election = self.raft_timeout().filter(|_| !is_asleep);
         let retention = self.is_leader().then_some(self.retention_due);
         let held_until = self.waiting.held_until();
         let (giving_back, round) = (self.next_giving_back(), self.next_round());
@@ -345,6 +338,9 @@ impl Partition {
             | Section::Supply { .. }
             | Section::Service { .. } => return,
         };
+        if matches!(message, consensus::Message::PreVote { .. }) {
+            self.note_campaign(now.monotonic);
+        }
         let is_busy = self.is_disk_full || self.cannot_cut(store, &message);
         self.raft.handle_disk_full(is_busy);
         let handled = self
@@ -388,7 +384,10 @@ impl Partition {
         if self.frozen.is_some() {
             return;
         }
-        if !self.is_dormant() {
+        if self
+            .raft_timeout()
+            .is_some_and(|at| at <= env.now.monotonic)
+        {
             self.raft.handle_timeout(env.now.monotonic);
         }
         self.waiting

@@ -137,7 +137,7 @@ impl Partition {
         let until = env.now.monotonic + HELD_MAX;
         self.waiting.held.push_back((origin, op, until));
         if self.was_never_led() {
-            self.raft.campaign(env.now.monotonic);
+            self.wake(env);
         }
     }
 

@@ -96,6 +96,20 @@ fn a_group_that_nobody_asks_elects_nobody_until_the_first_request() {
     assert!(cluster.status(2).is_leader, "whoever is asked first leads");
 }
 
+/// Clients are sent to the same replica for as long as nobody has led.
+#[test]
+fn a_group_elects_though_who_was_asked_first_cannot_lead() {
+    let stall = |cluster: &mut Cluster, number| cluster.stall(number, true);
+    for disable in [stall, Cluster::restart_without_promises] {
+        let mut cluster = Cluster::new(3);
+        disable(&mut cluster, 1);
+        cluster.submit(1, produce("a"));
+        let leader = cluster.run_until_led_by_other(1);
+        cluster.run(20 * SECOND);
+        assert_eq!(produced(cluster.ask(leader, produce("a"))), 0);
+    }
+}
+
 /// In one of the turns the node becomes the leader, and then meets a request that nobody held.
 #[test]
 fn what_comes_in_the_turn_of_the_first_election_stays_behind_what_was_held() {

@@ -103,6 +103,9 @@ impl Network {
         }
         fate.overtakes = !self.calm && self.rng.f64() < plan.reordering;
         let mut at = now + self.delay(plan.delay_max);
+        if lane == Lane::Bulk {
+            at += plan.bulk_delay;
+        }
         let last = self.arrivals.entry((from, to, lane)).or_default();
         if !fate.overtakes {
             at = at.max(*last + Duration::from_nanos(1));

@@ -149,6 +149,8 @@ pub struct Plan {
     pub garbling: f64,
     /// The longest that a frame takes.
     pub delay_max: Duration,
+    /// How much longer on the lane for catching up, where queues are: in some runs many beats, to the end.
+    pub bulk_delay: Duration,
     /// The chance that a client's connection breaks before it has its answer.
     pub hangup: f64,
     /// How long a client waits for an answer before it asks again, perhaps somebody else.
@@ -264,6 +266,10 @@ impl Plan {
             reordering,
             garbling,
             delay_max: Duration::from_micros(rng.u64(200..20_000)),
+            bulk_delay: match stream(seed, "bulk").u8(..6) {
+                0 if net => Duration::from_secs(1),
+                _ => Duration::ZERO,
+            },
             hangup,
             answer_max: Duration::from_millis(match rng.bool() {
                 true => rng.u64(50..600),
@@ -316,6 +322,7 @@ impl Plan {
             duplication: 0.0,
             reordering: 0.0,
             garbling: 0.0,
+            bulk_delay: Duration::ZERO,
             hangup: 0.0,
             faults: Vec::new(),
             disk_stalls: 0.0,

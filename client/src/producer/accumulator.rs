@@ -378,6 +378,12 @@ impl Accumulator {
         self.lock().is_due(slot, now, self.linger)
     }
 
+    /// Whether it should however long it might linger.
+    pub(super) fn is_urgent(&self, slot: Slot) -> bool {
+        let state = self.lock();
+        state.rows.front(slot).is_some_and(|it| state.is_urgent(it))
+    }
+
     /// Takes every batch that was begun longer than `timeout` ago.
     pub(super) fn take_expired(&self, now: Instant, timeout: Duration) -> Vec<Batch> {
         let mut state = self.lock();
@@ -415,12 +421,13 @@ impl State {
     }
 
     fn is_due(&self, slot: Slot, now: Instant, linger: Duration) -> bool {
-        self.rows.front(slot).is_some_and(|front| {
-            front.full
-                || self.all_go_at_once()
-                || front.batch.id < self.flush_below
-                || front.batch.begun + linger <= now
-        })
+        self.rows
+            .front(slot)
+            .is_some_and(|front| self.is_urgent(front) || front.batch.begun + linger <= now)
+    }
+
+    fn is_urgent(&self, front: &Waiting) -> bool {
+        front.full || self.all_go_at_once() || front.batch.id < self.flush_below
     }
 }
 

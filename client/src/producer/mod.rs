@@ -6,6 +6,7 @@ mod fate;
 mod lane;
 mod partitioner;
 mod sender;
+mod spacing;
 mod topics;
 
 use std::future::Future;
@@ -215,6 +216,9 @@ impl ProducerBuilder {
     /// How long a batch waits for more records before it is sent, unless it is full, or
     /// [`memory_bytes`](Self::memory_bytes) are used up and batches that wait hold half of them.
     /// Default: 5 ms. Zero sends at once; what comes while requests are on the way is batched anyway.
+    ///
+    /// Where answers take 12 ms and more, and as many requests are on the way as may be, a batch that is not
+    /// full may wait for a sixth of that time in any case: the next ones wait the less for it.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.options.linger = linger.min(WAIT_MAX);
         self

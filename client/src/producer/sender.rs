@@ -21,6 +21,7 @@ use super::accumulator::Accumulator;
 use super::batch::{Batch, Slot};
 use super::fate::{BatchOutcome, BatchReceipt};
 use super::lane::{GivenUp, Identity, Lane, Verdict, give_up};
+use super::spacing::Spacing;
 use super::{Acks, ProducerOptions};
 use crate::cluster::{Backoff, Cluster, Lane as ConnectionLane, Metadata};
 use crate::connection::Connection;
@@ -28,7 +29,7 @@ use crate::error::{CallError, ConnectError, ProduceError};
 
 /// Requests that one broker has to answer at once. More would only move the queue from here,
 /// where batches grow, to there.
-const REQUESTS_IN_FLIGHT_MAX: usize = 5;
+pub(super) const REQUESTS_IN_FLIGHT_MAX: usize = 5;
 
 /// Bytes of batches in one request, unless a single batch is larger.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -79,6 +80,7 @@ struct Broker {
     heard_at: Option<Instant>,
     /// How long that answer had taken.
     took: Duration,
+    spacing: Spacing,
     /// Not to be dialled before this.
     retry_at: Option<Instant>,
     backoff: Backoff,
@@ -248,7 +250,9 @@ impl Sender {
         let lanes = troubled.filter_map(|slot| self.lanes[slot.0].blocked_until());
         let brokers = self.brokers.values().flat_map(|broker| {
             let slow_at = broker.dialled.map(|at| at + DIAL_SLOW_AFTER);
-            [broker.retry_at, slow_at].into_iter().flatten()
+            [broker.retry_at, slow_at, broker.spacing.next_at()]
+                .into_iter()
+                .flatten()
         });
         lanes
             .chain(brokers)
@@ -300,9 +304,18 @@ impl Sender {
         }
         let mut sent = false;
         for (leader, slots) in by_leader {
+            let slots = slots.filter(|it| it.len() == slots_max || !self.is_early(leader, it, now));
             sent |= slots.is_some_and(|slots| self.send_to(leader, &slots, now));
         }
         sent
+    }
+
+    /// Whether a request for these would follow the last one [too closely](super::spacing).
+    fn is_early(&self, leader: i32, slots: &[Slot], now: Instant) -> bool {
+        let next_at = self.brokers[&leader].spacing.next_at();
+        let is_urgent =
+            |&slot: &Slot| self.lanes[slot.0].has_queued() || self.accumulator.is_urgent(slot);
+        next_at.is_some_and(|at| now < at) && !slots.iter().any(is_urgent)
     }
 
     /// Whether a request can go to a broker now; dials it if there is no connection.
@@ -380,6 +393,7 @@ impl Sender {
         let slots = batches.iter().map(|batch| batch.slot).collect();
         let broker = self.brokers.entry(id).or_default();
         broker.in_flight.insert(number, (now, slots));
+        broker.spacing.sent(now, broker.in_flight.len());
         let timeout = self.cluster.options.request_timeout;
         // Requests leave in the order of these calls; only the answers are awaited elsewhere.
         let pending = broker
@@ -418,6 +432,7 @@ impl Sender {
                 let sent = from.in_flight.remove(&request);
                 if let (Some((at, _)), Ok(_)) = (sent, &answer) {
                     from.took = now - at;
+                    from.spacing.answered(from.took);
                 }
                 from.heard_at = answer.is_ok().then_some(now);
                 match answer {

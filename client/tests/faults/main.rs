@@ -7,6 +7,7 @@
 
 mod brokers;
 mod consumer;
+mod distance;
 mod producer;
 #[path = "../support/mod.rs"]
 mod support;

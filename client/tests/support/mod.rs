@@ -27,7 +27,8 @@ use highwater_protocol::{
 use highwater_record::{BatchLimits, LeaderEpoch, Offset, RecordBatch, sequence_after, stamp};
 use tokio::io::{AsyncRead, AsyncReadExt, DuplexStream, WriteHalf};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 /// What the cluster does instead of answering well. Chances are out of 100, per partition of a
 /// Produce or per Fetch.
@@ -68,6 +69,8 @@ struct State {
     held: Duration,
     /// How long it takes to dial a broker in memory.
     dial_takes: Option<Duration>,
+    /// How long its answers are on their way.
+    answer_takes: Option<Duration>,
     /// How long each Produce takes.
     produce_takes: Duration,
     /// How many requests have asked for offsets.
@@ -189,6 +192,7 @@ impl Cluster {
             acks: None,
             held: Duration::ZERO,
             dial_takes: None,
+            answer_takes: None,
             produce_takes: Duration::ZERO,
             listed: 0,
             described: 0,
@@ -223,6 +227,11 @@ impl Cluster {
     /// As a network does.
     pub(crate) fn delay_dials(&self, by: Duration) {
         self.state.lock().unwrap().dial_takes = Some(by);
+    }
+
+    /// As distance does, on connections that are made from now on.
+    pub(crate) fn delay_answers(&self, by: Duration) {
+        self.state.lock().unwrap().answer_takes = Some(by);
     }
 
     /// As brokers that have more to do than they can.
@@ -362,8 +371,11 @@ impl Transport for InMemory {
         let (ours, theirs) = tokio::io::duplex(64 << 10);
         let (reader, writer) = tokio::io::split(theirs);
         let broker = usize::from(port) - 1;
-        let serving = serve(broker, reader, InMemoryWriter(writer), Arc::clone(&self.0));
-        tokio::spawn(serving);
+        let (writer, state) = (InMemoryWriter(writer), Arc::clone(&self.0));
+        match self.0.lock().unwrap().answer_takes {
+            Some(by) => tokio::spawn(serve(broker, reader, Delayed::new(writer, by), state)),
+            None => tokio::spawn(serve(broker, reader, writer, state)),
+        };
         let (reader, writer) = tokio::io::split(ours);
         let takes = self.0.lock().unwrap().dial_takes;
         Box::pin(async move {
@@ -389,6 +401,30 @@ impl ChunkWriter for InMemoryWriter {
 impl ChunkWrite for InMemoryWriter {
     async fn write_chunks(&mut self, chunks: Vec<Bytes>) -> std::io::Result<()> {
         write_chunks(&mut self.0, chunks).await
+    }
+}
+
+/// What is written arrives later, and holds up nothing that follows.
+struct Delayed(mpsc::UnboundedSender<(Instant, Vec<Bytes>)>);
+
+impl Delayed {
+    fn new(mut writer: InMemoryWriter, by: Duration) -> Self {
+        let (sender, mut written) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            while let Some((at, chunks)) = written.recv().await {
+                tokio::time::sleep_until(at + by).await;
+                writer.write_chunks(chunks).await?;
+            }
+            std::io::Result::Ok(())
+        });
+        Self(sender)
+    }
+}
+
+impl ChunkWrite for Delayed {
+    async fn write_chunks(&mut self, chunks: Vec<Bytes>) -> std::io::Result<()> {
+        let sent = self.0.send((Instant::now(), chunks));
+        sent.map_err(std::io::Error::other)
     }
 }
 

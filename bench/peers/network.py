@@ -119,27 +119,31 @@ class Site:
                     "--datagram-bytes", kind.datagram_bytes]
         settings = {"peer_transport": kind.transport, "quic.datagram_bytes": kind.datagram_bytes,
                     "node.recycle_bytes": RECYCLE_BYTES}
-        chosen = [word for key, value in settings.items() for word in ("--set", f"{key}={value}")]
+        self.chosen = [word for key, value in settings.items() for word in ("--set", f"{key}={value}")]
+        self.folder = folder
         for node in range(NODES):
-            config = folder / f"cluster/node-{node}/highwater.toml"
-            servers.start([*network.within(node), binary, "--json", "start", "--insecure-no-auth", "--config", config,
-                           *chosen], folder / f"node-{node}.log", HIGHWATER_LOG="error")
+            self.start(node)
         wait_for("a node", lambda: servers.have_printed('"event":"ready"'))
+
+    def start(self, node: int) -> None:
+        config = self.folder / f"cluster/node-{node}/highwater.toml"
+        self.servers.start([*self.network.within(node), self.binary, "--json", "start", "--insecure-no-auth",
+                            "--config", config, *self.chosen], self.folder / f"node-{node}.log", HIGHWATER_LOG="error")
 
     def measure(self, options: argparse.Namespace) -> dict:
         """What `highwater bench produce` says of a topic of its own."""
         self.topics += 1
         topic = f"run-{self.topics}"
-        self._client("topic", "create", topic, "--partitions", 6, "--config", f"segment.bytes={SEGMENT_BYTES}")
+        self.client("topic", "create", topic, "--partitions", 6, "--config", f"segment.bytes={SEGMENT_BYTES}")
         pids = [word for pid in self.servers.pids for word in ("--server-pid", pid)]
-        said = self._client(
+        said = self.client(
             "bench", "produce", "--topic", topic, "--producers", 4, "--record-bytes", 1_024, "--batch-bytes", 1 << 20,
             "--memory-bytes", 16 << 20, "--warm-up", options.warm_up, "--seconds", options.seconds, *pids,
             "--durability", "on disk (synced) on a quorum")
-        self._client("topic", "delete", topic)
+        self.client("topic", "delete", topic)
         return json.loads(said.strip().rpartition("\n")[2])
 
-    def _client(self, *words) -> str:
+    def client(self, *words) -> str:
         return run([*self.network.within(NODES), self.binary, "--json", *words, *self.way], seconds=PATIENCE_S)
 
 

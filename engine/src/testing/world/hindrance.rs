@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::super::network::Pair;
 use super::{Node, World};
+use crate::ops::CONTROLLER;
 use crate::{GroupId, NodeId};
 
 /// What keeps a partition from being served.
@@ -102,7 +103,10 @@ impl World {
             return;
         }
         let placed = self.placed();
-        for group in self.groups().into_keys() {
+        let groups = self.groups();
+        // Until there is a partition, clients wait for the controller to make one.
+        let awaited = groups.is_empty().then_some(CONTROLLER);
+        for group in groups.into_keys().chain(awaited) {
             let replicas = &placed[&group];
             let cause = self.what_hinders(replicas);
             let leader = self.leader_of(group);

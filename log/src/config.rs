@@ -59,7 +59,8 @@ pub struct StoreConfig {
     /// Bytes of files that nobody needs any more, kept to become new ones; 0: none are. Not kept
     /// while the file system is nearly full.
     pub recycle_bytes: u64,
-    /// What is kept free on the file system for metadata and sealing, in bytes.
+    /// What is kept free on the file system for metadata and sealing, in bytes: see
+    /// [`Store::reserve`](crate::Store::reserve).
     pub reserve_bytes: u64,
     /// How much of sealed files the scrubber reads in a second, in bytes; 0: there is none.
     pub scrub_bytes_per_second: u64,

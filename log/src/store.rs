@@ -159,13 +159,20 @@ struct Room {
     unwritten: u64,
     /// Whether it is being asked for.
     asking: bool,
-    /// When it was asked for last.
-    asked_at: Option<Duration>,
+    /// When it is to be asked for again.
+    stale_at: Duration,
+    /// How many bytes had to be available for what was refused last; 0 once they are.
+    awaited: u64,
     /// When idle groups gave up their next files last.
     made_at: Option<Duration>,
 }
 
 impl Room {
+    /// Whether so many bytes are available, for all that is known.
+    fn has(&self, bytes: u64) -> bool {
+        self.available.is_none_or(|available| available >= bytes)
+    }
+
     /// How large the next file may be of one of so many groups, in bytes, if it writes so much a
     /// second, and all of them as much as that. What is made and not written may take a quarter of
     /// what nobody has written to: one half of it in equal parts, the other by what each writes.
@@ -441,6 +448,7 @@ impl<S: Storage> Store<S> {
         self.drive_repairs();
         self.drive_scrub();
         self.unlink_next();
+        self.watch_room();
         self.start_due_writes();
         while let Some(group) = self.dirty.pop_first() {
             self.drive(group);
@@ -480,8 +488,10 @@ impl<S: Storage> Store<S> {
         let refused = self.refused.iter().map(|&(at, _)| at).min();
         let (repair, read) = (self.repair_deadline(), self.read_deadline());
         let (scrub, unlink) = (self.scrub_deadline(), self.unlinks.deadline());
-        let expiry = self.expiry_deadline();
-        let due = [idle, waiting, refused, repair, read, scrub, unlink, expiry];
+        let (expiry, room) = (self.expiry_deadline(), self.room_deadline());
+        let due = [
+            idle, waiting, refused, repair, read, scrub, unlink, expiry, room,
+        ];
         due.into_iter().flatten().min()
     }
 

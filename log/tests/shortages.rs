@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::common::{GROUP, config, format, open_with, small_files};
 use crate::recycling::{fill, retain_little};
+use highwater_log::StoreConfig;
 use highwater_log::storage::{Faults, FaultyStorage, MemoryDisk};
 
 type Node = crate::common::Node<FaultyStorage>;
@@ -48,6 +49,46 @@ fn end_shortage(node: &mut Node) {
 fn files_of_groups(disk: &MemoryDisk) -> usize {
     let files = disk.files();
     files.iter().filter(|at| at.starts_with("groups/")).count()
+}
+
+#[test]
+fn a_leader_leaves_the_reserve_alone_and_a_follower_half_of_it() {
+    const RESERVE: u64 = 1 << 20;
+    let disk = MemoryDisk::new();
+    format(&disk);
+    let config = StoreConfig {
+        reserve_bytes: RESERVE,
+        ..config()
+    };
+    let storage = FaultyStorage::new(&disk, Faults::default(), 1);
+    let (mut node, _) = open_with(storage, config).unwrap();
+    node.create_with(GROUP, small_files());
+    node.append_sized(GROUP, 1, 100);
+    node.settle();
+    let used = u64::MAX - disk.available();
+    let ask = |node: &mut Node| {
+        let may_lead = node.store.reserve(GROUP, 100).is_ok();
+        (may_lead, node.store.has_room_to_follow())
+    };
+    for (room, expected) in [
+        (RESERVE, (true, true)),
+        (RESERVE / 4 * 3, (false, true)),
+        (RESERVE / 4, (false, false)),
+        (2 * RESERVE, (true, true)),
+    ] {
+        disk.set_capacity(used + room);
+        // So little room is soon filled: what was known of it is not believed for long.
+        node.now += Duration::from_millis(10);
+        node.settle();
+        ask(&mut node);
+        node.settle();
+        assert_eq!(ask(&mut node), expected, "{room}");
+    }
+    node.now += Duration::from_secs(5);
+    node.settle();
+    let soon = node.now + Duration::from_secs(2);
+    let due = node.store.next_deadline();
+    assert!(due.is_none_or(|at| at > soon), "it still looks for room");
 }
 
 #[test]

@@ -58,6 +58,12 @@ pub(super) enum UnlinkStep {
     SyncGroups,
 }
 
+/// What is known of the room on the file system is believed for as long as a fast disk would take to fill that, at so
+/// many bytes a nanosecond, but within these bounds.
+const FILLED_PER_NANOSECOND: u64 = 4;
+const ROOM_AGE_MIN: Duration = Duration::from_millis(10);
+const ROOM_AGE_MAX: Duration = Duration::from_secs(1);
+
 /// Steps in the unlinking of a file that was kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SpareStep {
@@ -686,7 +692,7 @@ impl<S: Storage> Store<S> {
 /// Room.
 impl<S: Storage> Store<S> {
     /// Whether there is room for `bytes` more of this group, beside what is staged: asked before
-    /// anything is proposed or accepted, since a full disk must refuse before it promises.
+    /// anything is proposed, since a full disk must refuse before it promises.
     ///
     /// # Errors
     ///
@@ -705,7 +711,8 @@ impl<S: Storage> Store<S> {
             .as_ref()
             .map_or(0, |active| active.len.saturating_sub(active.position));
         let in_prepared = state.preparing.ready().map_or(0, Prepared::room);
-        if in_active.saturating_add(in_prepared) / 2 >= wanted {
+        // Next files are made ahead of need: who only looked at those would use up the reserve.
+        if in_active.saturating_add(in_prepared) / 2 >= wanted && self.room.has(reserve) {
             return Ok(());
         }
         let available = match self.room.available {
@@ -723,6 +730,7 @@ impl<S: Storage> Store<S> {
         let most = state.config.segment_bytes.min(share);
         let next = next_size(last, most, 0, wanted, 1);
         if next > available {
+            self.room.awaited = reserve.saturating_add(next);
             self.make_room();
             self.say_full();
             return Err(ReserveError::NoSpace {
@@ -731,6 +739,20 @@ impl<S: Storage> Store<S> {
             });
         }
         Ok(())
+    }
+
+    /// Whether there is room for records that another replica has [reserved](Store::reserve) it for. These
+    /// may take half of the reserve, so that where disks are alike it is the leader that refuses.
+    pub fn has_room_to_follow(&mut self) -> bool {
+        if !self.failed {
+            self.ask_for_room();
+        }
+        let has_room = self.room.has(self.config.reserve_bytes / 2);
+        if !has_room {
+            self.room.awaited = self.room.awaited.max(self.config.reserve_bytes);
+            self.say_full();
+        }
+        has_room
     }
 
     /// For whoever reads logs, and not for every record that is refused.
@@ -747,13 +769,21 @@ impl<S: Storage> Store<S> {
         );
     }
 
+    /// Room may come while nobody asks for it, and the next who does is not to be refused on old news.
+    pub(super) fn watch_room(&mut self) {
+        if self.room_deadline().is_some_and(|at| self.now >= at) {
+            self.ask_for_room();
+        }
+    }
+
+    pub(super) fn room_deadline(&self) -> Option<Duration> {
+        (self.room.awaited > 0 && !self.room.asking).then(|| self.room.stale_at + ROOM_AGE_MAX)
+    }
+
     fn ask_for_room(&mut self) {
-        /// How old an answer may be.
-        const FRESH: Duration = Duration::from_secs(1);
-        let stale = self.room.asked_at.is_none_or(|at| self.now >= at + FRESH);
-        if stale && !self.room.asking {
+        if self.now >= self.room.stale_at && !self.room.asking {
             self.room.asking = true;
-            self.room.asked_at = Some(self.now);
+            self.room.stale_at = self.now + ROOM_AGE_MAX;
             self.submit(Action::Room, Op::Space);
         }
     }
@@ -762,6 +792,11 @@ impl<S: Storage> Store<S> {
         self.room.asking = false;
         if let Ok(Output::Space { available, .. }) = result {
             self.room.available = Some(available);
+            if available >= self.room.awaited {
+                self.room.awaited = 0;
+            }
+            let lasts = Duration::from_nanos(available / FILLED_PER_NANOSECOND);
+            self.room.stale_at = self.now + lasts.clamp(ROOM_AGE_MIN, ROOM_AGE_MAX);
             let of_each = self.groups.values().map(|state| state.unwritten_bytes());
             self.room.unwritten = of_each.sum();
             let spared = self.files.kept_bytes();

@@ -60,6 +60,13 @@ impl MemoryDisk {
         self.image().capacity = bytes;
     }
 
+    /// How many bytes of that are left.
+    #[must_use]
+    pub fn available(&self) -> u64 {
+        let image = self.image();
+        image.capacity.saturating_sub(image.used())
+    }
+
     /// What a power cut may undo now: files in order of creation, then directory entries.
     #[must_use]
     pub fn pending(&self) -> Vec<PendingChange> {

@@ -38,6 +38,8 @@ pub struct PartitionCounters {
     pub leaderships_given_back: u64,
     /// Hand-overs of leadership that were begun since the disk did not keep up with the followers'.
     pub slow_disk_handovers: u64,
+    /// Hand-overs of leadership that were begun since the disk was full. A replica that is full too declines.
+    pub full_disk_handovers: u64,
     /// Appends with entries sent to followers: consensus's, one per group, follower and batch
     /// of entries, of which a frame carries several groups'.
     pub appends_sent: u64,

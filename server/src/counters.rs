@@ -91,6 +91,8 @@ node_counters! {
     counter leaderships_given_back;
     /// Hand-overs of leadership that were begun since the disk did not keep up with the followers'.
     counter slow_disk_handovers;
+    /// Hand-overs of leadership that were begun since the disk was full. A replica that is full too declines.
+    counter full_disk_handovers;
     /// Appends with entries sent to followers, one per group, follower and batch of entries; a
     /// frame carries those of several groups.
     counter appends_sent;
@@ -322,6 +324,7 @@ impl NodeCounters {
         self.leaderships += partitions.leaderships;
         self.leaderships_given_back += partitions.leaderships_given_back;
         self.slow_disk_handovers += partitions.slow_disk_handovers;
+        self.full_disk_handovers += partitions.full_disk_handovers;
         self.appends_sent += partitions.appends_sent;
         self.appends_delayed += partitions.appends_delayed;
         self.append_entries_sent += partitions.append_entries_sent;

@@ -155,21 +155,30 @@ fn a_file_system_that_becomes_read_only_ends_the_node_and_costs_nothing() {
 
 #[test]
 fn a_follower_with_a_full_disk_is_not_missed_and_catches_up() {
+    a_disk_fills(|(_, follower)| follower);
+}
+
+#[test]
+fn a_leader_with_a_full_disk_is_not_missed_and_catches_up() {
+    a_disk_fills(|(leader, _)| leader);
+}
+
+fn a_disk_fills(choose: impl Fn((usize, usize)) -> usize) {
     let Some(mut world) = World::start("uring") else {
         return;
     };
-    let (_, follower) = world.leader_and_follower();
-    let node = &mut world.cluster.nodes()[follower];
+    let full = choose(world.leader_and_follower());
+    let node = &mut world.cluster.nodes()[full];
     let ballast = node.disk().path().join("ballast");
     fill(&ballast);
     let is_said = wait_for("the node to say that it is full", || {
-        let node = &mut world.cluster.nodes()[follower];
+        let node = &mut world.cluster.nodes()[full];
         let is_said = node.log()?.contains("the disk is full");
         Ok(is_said.then_some(()))
     });
     is_said.unwrap();
     world.load.wait_for_more(RECORDS).unwrap();
-    assert_eq!(world.cluster.nodes()[follower].has_ended().unwrap(), None);
+    assert_eq!(world.cluster.nodes()[full].has_ended().unwrap(), None);
     fs::remove_file(&ballast).unwrap();
     world.cluster.wait_until_whole(&world.topic).unwrap();
     world.comes_back_whole();

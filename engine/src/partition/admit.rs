@@ -135,7 +135,7 @@ impl Partition {
             }
         }
         let bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
-        self.reserve(env, bytes)?;
+        self.reserve(env, EntryKind::Data, bytes)?;
         let epoch = positions::epoch(self.raft.term());
         let base_offset = self.positions_end();
         let bodies = self.stamp_all(env, batches, base_offset, epoch)?;
@@ -265,7 +265,7 @@ impl Partition {
         control: &Control,
     ) -> Result<Option<LogIndex>, OpError> {
         let body = control.body();
-        self.reserve(env, body.len())?;
+        self.reserve(env, kind, body.len())?;
         let size = positions::size(body.len());
         let Some(index) = self.propose(&[ProposedEntry { kind, size }])? else {
             return Ok(None);
@@ -295,14 +295,6 @@ impl Partition {
             Err(ProposeError::Malformed) => {
                 panic!("a proposal has entries, and none is a no-op")
             }
-        }
-    }
-
-    fn reserve<S: Storage>(&self, env: &mut Env<'_, S>, bytes: usize) -> Result<(), OpError> {
-        match env.store.reserve(self.group, bytes) {
-            Ok(()) => Ok(()),
-            Err(log::ReserveError::NoSpace { .. }) => Err(OpError::Busy("the disk is full")),
-            Err(error) => Err(OpError::Storage(error.to_string())),
         }
     }
 

@@ -9,6 +9,7 @@ use highwater_record::{BatchHeader, Buffer, Offset};
 
 use super::admit::control_entry;
 use super::producers::Producers;
+use super::room::Refusals;
 use super::spare::Round;
 use super::waiting::ReadPoint;
 use super::{Effects, Env, GroupState, Partition};
@@ -204,6 +205,7 @@ impl Partition {
         self.producers.commit(index);
         env.store.commit(self.group, positions::index_to_log(index));
         if let Some(offset) = advance.log_start {
+            self.is_log_start_ahead &= offset < self.log_start_offset;
             self.apply_log_start(env, offset);
         }
         let high_watermark = self.positions.high_watermark();
@@ -211,9 +213,8 @@ impl Partition {
         self.seal_closed(env);
     }
 
-    /// A move of the log start is committed: every replica serves it from now on, and lets go
-    /// of whole files below it.
-    fn apply_log_start<S: Storage>(&mut self, env: &mut Env<'_, S>, offset: Offset) {
+    /// The log start moves: this replica serves it from now on, and lets go of whole files below it.
+    pub(super) fn apply_log_start<S: Storage>(&mut self, env: &mut Env<'_, S>, offset: Offset) {
         if offset <= self.log_start_offset {
             return;
         }
@@ -277,6 +278,7 @@ impl Partition {
         }
         self.restart_making_way();
         self.round = Round::default();
+        self.refusals = Refusals::None;
         self.note_role(env.now.monotonic, role);
         self.waiting.leadership_lost(env.effects);
         self.waiting.wake_watchers(env.effects);

@@ -18,6 +18,7 @@ mod read;
 mod repair;
 mod restore;
 mod retention;
+mod room;
 mod send;
 mod spare;
 mod state;
@@ -51,6 +52,7 @@ use backlog::Backlog;
 use preferred::GivingBack;
 use producers::Producers;
 use read::PendingRead;
+use room::Refusals;
 use send::SendQueue;
 use spare::Round;
 use waiting::{Queued, Waiting};
@@ -134,6 +136,8 @@ pub(crate) struct Partition {
     positions: Positions,
     producers: Producers,
     log_start_offset: Offset,
+    /// Whether no committed entry here says so yet: see [`retention`].
+    is_log_start_ahead: bool,
     waiting: Waiting,
     /// Produces and proposals not yet admitted, in order.
     queued: VecDeque<Queued>,
@@ -159,6 +163,8 @@ pub(crate) struct Partition {
     /// The disk holds something that contradicts the leader: this replica takes part no more.
     frozen: Option<String>,
     retention_due: Duration,
+    /// Whether a follower has said busy since the last look for what may go.
+    was_follower_busy: bool,
     supplier: repair::Supplier,
     making_way: repair::MakingWay,
     giving_back: GivingBack,
@@ -167,7 +173,9 @@ pub(crate) struct Partition {
     wakes_at: Option<Duration>,
     /// Until when another is waited for that leadership was handed over to.
     successor_due: Duration,
+    /// Whether a write waits for room.
     is_disk_full: bool,
+    refusals: Refusals,
     kept_place: Option<KeptPlace>,
 }
 
@@ -188,6 +196,7 @@ impl Partition {
             positions: restored.positions,
             producers: restored.producers,
             log_start_offset: restored.log_start_offset,
+            is_log_start_ahead: false,
             waiting: Waiting::default(),
             queued: VecDeque::new(),
             queued_bytes: 0,
@@ -203,6 +212,7 @@ impl Partition {
             closed: restored.closed,
             frozen: None,
             retention_due: now.monotonic + retention::INTERVAL,
+            was_follower_busy: false,
             supplier: repair::Supplier::default(),
             making_way: repair::MakingWay::default(),
             giving_back: GivingBack::default(),
@@ -210,6 +220,7 @@ impl Partition {
             wakes_at: None,
             successor_due: Duration::ZERO,
             is_disk_full: false,
+            refusals: Refusals::None,
             kept_place: None,
         })
     }
@@ -305,7 +316,7 @@ impl Partition {
     /// A message of a peer about this group.
     pub(crate) fn handle_section<S: Storage>(
         &mut self,
-        store: &log::Store<S>,
+        store: &mut log::Store<S>,
         now: Now,
         from: NodeId,
         session: Session,
@@ -334,6 +345,7 @@ impl Partition {
             | Section::Repeat(_)
             | Section::RepeatAnswer(_)
             | Section::Leaders(_)
+            | Section::LogStart { .. }
             | Section::Wanted { .. }
             | Section::Supply { .. }
             | Section::Service { .. } => return,
@@ -341,7 +353,12 @@ impl Partition {
         if matches!(message, consensus::Message::PreVote { .. }) {
             self.note_campaign(now.monotonic);
         }
-        let is_busy = self.is_disk_full || self.cannot_cut(store, &message);
+        if self.declines(store, &message) {
+            return;
+        }
+        let is_busy = self.is_disk_full
+            || self.lacks_room(store, &message)
+            || self.cannot_cut(store, &message);
         self.raft.handle_disk_full(is_busy);
         let handled = self
             .raft

@@ -182,12 +182,9 @@ impl Partition {
         } else if target > high_watermark {
             let error = self.out_of_range(target);
             env.effects.done.push((origin, Err(error)));
-        } else if target <= self.log_start_offset {
-            let outcome = Outcome::LogStart {
-                log_start_offset: self.log_start_offset,
-            };
-            env.effects.done.push((origin, Ok(outcome)));
         } else {
+            // Also if they are gone here: that may be so nowhere else, see `retention`.
+            let target = target.max(self.log_start_offset);
             self.enqueue(origin, Proposal::LogStart(target), env.effects);
         }
     }
@@ -345,9 +342,14 @@ impl Partition {
         let longest = others.iter().map(|&(matched, _)| matched).max()?;
         let best = others.iter().filter(|&&(matched, _)| matched == longest);
         let best: Vec<NodeId> = best.map(|&(_, node)| node).collect();
+        Some(self.in_turn(&best, 0))
+    }
+
+    /// One of `nodes`, which are not none: another for each `turn`, and for each group of a leader.
+    pub(super) fn in_turn(&self, nodes: &[NodeId], turn: usize) -> NodeId {
         // Groups that were placed one after the other, and are led by one node, are so far apart.
-        let turn = usize::try_from(self.group.0).unwrap_or(0) / replicas.len();
-        Some(best[turn % best.len()])
+        let first = usize::try_from(self.group.0).unwrap_or(0) / self.spec.replicas.len();
+        nodes[first.wrapping_add(turn) % nodes.len()]
     }
 
     /// What the asker believes of the leader epoch, against what is (KIP-320).

@@ -1,13 +1,20 @@
 //! Retention: the leader decides what may go and replicates it as a move of the log start.
+//!
+//! A replica whose disk is full cannot append the entry that would give it room (FAULTS.md, F28). So a follower
+//! that says busy is told the log start beside the log. And while any replica is full, what retention lets go of
+//! goes at once, since no quorum may be left to commit that. Should another lead before the entry is committed, it
+//! may serve those records again, until its own next look. DeleteRecords always waits for its commit.
 
 use std::time::Duration;
 
-use highwater_consensus::EntryKind;
+use highwater_consensus::{EntryKind, Lane, NodeId, Session};
 use highwater_log::Retention;
 use highwater_log::storage::Storage;
+use highwater_record::Offset;
 
-use super::{Env, Partition};
+use super::{Env, Partition, PeerSend};
 use crate::ops::Outcome;
+use crate::peer::Section;
 use crate::positions::Control;
 
 /// How often a leader looks for what may go though no file is sealed.
@@ -24,25 +31,16 @@ impl Partition {
     /// Looks for them now.
     pub(super) fn look_for_surplus<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         self.retention_due = env.now.monotonic + INTERVAL;
-        let config = &self.spec.config;
-        let is_doubted = env.is_wall_doubted && !mutant!(RetentionBelievesClock);
-        let retention = Retention {
-            bytes: config.retention_bytes,
-            // Nothing is deleted on the word of a clock that has jumped.
-            age_ms: config.retention_ms.filter(|_| !is_doubted),
-        };
-        if !self.raft.leads_with_commit() || retention == Retention::default() {
+        let is_any_full = std::mem::take(&mut self.was_follower_busy) || self.is_disk_full;
+        if !self.raft.leads_with_commit() {
             return;
         }
-        let candidate = env
-            .store
-            .retention_start(self.group, &retention, env.now.wall_ms);
-        let high_watermark = self.positions.high_watermark();
-        let Some(offset) = candidate.map(|offset| offset.min(high_watermark)) else {
+        let owed = self.is_log_start_ahead.then_some(self.log_start_offset);
+        let Some(offset) = self.surplus_end(env).or(owed) else {
             return;
         };
-        if offset <= self.log_start_offset {
-            return;
+        if is_any_full {
+            self.move_log_start_ahead(env, offset);
         }
         // No room now is no harm: the next look finds the same.
         let control = Control::LogStart(offset);
@@ -53,5 +51,65 @@ impl Partition {
             self.waiting.await_commit(index, None, outcome);
             self.apply_outputs(env);
         }
+    }
+
+    /// Where the log is to start, if that is further on.
+    fn surplus_end<S: Storage>(&self, env: &Env<'_, S>) -> Option<Offset> {
+        let config = &self.spec.config;
+        let is_doubted = env.is_wall_doubted && !mutant!(RetentionBelievesClock);
+        let retention = Retention {
+            bytes: config.retention_bytes,
+            // Nothing is deleted on the word of a clock that has jumped.
+            age_ms: config.retention_ms.filter(|_| !is_doubted),
+        };
+        if retention == Retention::default() {
+            return None;
+        }
+        let offset = env
+            .store
+            .retention_start(self.group, &retention, env.now.wall_ms)?;
+        Some(offset.min(self.positions.high_watermark())).filter(|&it| it > self.log_start_offset)
+    }
+
+    /// A follower takes no entries just now.
+    pub(crate) fn handle_busy<S: Storage>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        to: NodeId,
+        session: Session,
+    ) {
+        if self.is_frozen() || !self.is_leader() {
+            return;
+        }
+        self.was_follower_busy = true;
+        let (group, offset) = (self.group, self.log_start_offset);
+        if offset > Offset::ZERO {
+            // A version that does not know this section drops its frame: not one with beats, then.
+            env.effects.sends.push(PeerSend {
+                to,
+                session,
+                lane: Lane::Bulk,
+                section: Section::LogStart { group, offset },
+            });
+        }
+    }
+
+    /// The answer to having said busy.
+    pub(crate) fn handle_log_start<S: Storage>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        from: NodeId,
+        offset: Offset,
+    ) {
+        // What came earlier in this turn may have been a base, which the log does not know of yet.
+        self.apply_outputs(env);
+        if !self.is_frozen() && self.raft.leader() == Some(from) {
+            self.move_log_start_ahead(env, offset.min(self.positions.high_watermark()));
+        }
+    }
+
+    fn move_log_start_ahead<S: Storage>(&mut self, env: &mut Env<'_, S>, offset: Offset) {
+        self.is_log_start_ahead |= offset > self.log_start_offset;
+        self.apply_log_start(env, offset);
     }
 }

@@ -156,6 +156,10 @@ impl Decoder<'_> {
             tag::REPEAT_ANSWER => self.repeat_answer(),
             tag::LEADERS => self.leaders(),
             tag::SERVICE => self.service(),
+            tag::LOG_START => Ok(Section::LogStart {
+                group: GroupId(self.reader.u64()?),
+                offset: self.offset()?,
+            }),
             tag::WANTED => self.wanted(),
             tag::SUPPLY => self.supply(),
             of_group => {

@@ -76,6 +76,11 @@ impl FrameBuilder {
             Section::Repeat(repeat) => self.push_repeat(*repeat),
             Section::RepeatAnswer(answer) => self.push_repeat_answer(answer),
             Section::Leaders(leaders) => self.push_leaders(leaders),
+            Section::LogStart { group, offset } => {
+                self.headers.put_u8(tag::LOG_START);
+                self.headers.put_u64(group.0);
+                self.headers.put_u64(offset.0);
+            }
             Section::Wanted {
                 group,
                 from,

@@ -21,7 +21,7 @@ pub use decode::{Frame, decode};
 pub use encode::FrameBuilder;
 pub use error::FrameError;
 
-use highwater_record::Buffer;
+use highwater_record::{Buffer, Offset};
 
 use crate::io::LeaderHint;
 use crate::ops::GroupId;
@@ -91,6 +91,13 @@ pub enum Section {
     RepeatAnswer(RepeatAnswer),
     /// Who leads what.
     Leaders(Vec<LeaderHint>),
+    /// Where the leader's log starts, for a follower that has no room for the entry that says so.
+    LogStart {
+        /// Which group.
+        group: GroupId,
+        /// The first offset that is kept.
+        offset: Offset,
+    },
     /// The sender has a hole in its log, and asks for what is missing.
     Wanted {
         /// Which group.
@@ -183,6 +190,7 @@ impl Section {
             Section::Message { group, .. }
             | Section::Append { group, .. }
             | Section::Base { group, .. }
+            | Section::LogStart { group, .. }
             | Section::Wanted { group, .. }
             | Section::Supply { group, .. } => Some(*group),
             Section::Beats(_)

@@ -215,6 +215,10 @@ fn all_sections() -> Vec<Section> {
             epoch: LeaderEpoch::new(5).unwrap(),
             leader: NodeId(2),
         }]),
+        Section::LogStart {
+            group: GROUP,
+            offset: Offset(77),
+        },
         Section::Wanted {
             group: GroupId(7),
             from: LogIndex(3),

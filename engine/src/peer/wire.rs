@@ -31,6 +31,7 @@ pub(super) mod tag {
     pub(crate) const KEPT_BEATS: u8 = 15;
     pub(crate) const REPEAT: u8 = 16;
     pub(crate) const REPEAT_ANSWER: u8 = 17;
+    pub(crate) const LOG_START: u8 = 18;
 }
 
 /// What came of an append.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_consensus::{Lane, NodeId, Session};
+use highwater_consensus::{AppendOutcome, Lane, Message, NodeId, Session};
 use highwater_log::Incarnation;
 use highwater_log::storage::Storage;
 use highwater_record::Buffer;
@@ -168,6 +168,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             Section::Message { .. }
             | Section::Append { .. }
             | Section::Base { .. }
+            | Section::LogStart { .. }
             | Section::Wanted { .. }
             | Section::Supply { .. } => unreachable!("these are of one group"),
         }
@@ -210,6 +211,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 self.service
                     .handle_message(now, from, message, &mut self.ops);
             }
+            Section::LogStart { group, offset } => {
+                self.with_partition(now, group, |partition, env| {
+                    partition.handle_log_start(env, from, offset);
+                })
+            }
             Section::Wanted {
                 group,
                 from: first,
@@ -225,10 +231,13 @@ impl<S: Storage, V: Service> Shard<S, V> {
             }
             of_group => {
                 let group = of_group.group().expect("the others are of one group");
+                if says_busy(&of_group) {
+                    self.with_partition(now, group, |it, env| it.handle_busy(env, from, session));
+                }
                 match self.partitions.get_mut(&group) {
                     Some(partition) => {
                         self.kept.tell(partition);
-                        partition.handle_section(&self.store, now, from, session, of_group);
+                        partition.handle_section(&mut self.store, now, from, session, of_group);
                         self.dirty.insert(group);
                     }
                     None => self.counters.sections_ignored += 1,
@@ -296,4 +305,15 @@ impl<S: Storage, V: Service> Shard<S, V> {
             });
         }
     }
+}
+
+fn says_busy(section: &Section) -> bool {
+    let Section::Message {
+        message: Message::AppendReply { outcome, .. },
+        ..
+    } = section
+    else {
+        return false;
+    };
+    matches!(outcome, AppendOutcome::Busy { .. })
 }

@@ -163,7 +163,8 @@ impl Disk {
                 writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..8)),
                 map_sealed: self.rng.bool(),
                 recycle_bytes: self.rng.u64(0..1_000_000),
-                reserve_bytes: 0,
+                // Without one, writes run into a full disk more often.
+                reserve_bytes: u64::from(self.format.node.0 % 2) << 20,
                 replay_bytes_per_second: 1 << 20,
                 scrub_bytes_per_second: 1 << 20,
                 scrub_interval: Duration::from_secs(30),

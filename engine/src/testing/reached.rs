@@ -110,6 +110,7 @@ pub const REACHABLE: &[&str] = &[
     "a leader gives way to one of a higher term",
     "leadership is given back",
     "a leader hands over since its disk is slow",
+    "a leader hands over since its disk is full",
     "a leader is chosen while another believes to lead",
     "a log ends earlier than before: a conflict is cut",
     "a node is wiped of a deleted topic",

@@ -32,6 +32,7 @@ pub(super) const GROUP: GroupId = GroupId(5);
 
 pub(super) const PEER_WINDOW_BYTES: u64 = 2 << 20;
 pub(super) const BACKLOG_BYTES: usize = 1 << 20;
+pub(super) const RESERVE_BYTES: u64 = 1 << 20;
 
 /// The wall clock at the beginning, in milliseconds since the Unix epoch.
 const EPOCH_MS: i64 = 1_700_000_000_000;
@@ -135,7 +136,7 @@ fn open(
     // The log's write buffers have a budget of their own here.
     let pool = BufferPool::new(Budget::new(BUDGET_BYTES), 4096);
     let config = StoreConfig {
-        reserve_bytes: 0,
+        reserve_bytes: RESERVE_BYTES,
         ..StoreConfig::default()
     };
     let groups = directory.groups();
@@ -626,6 +627,17 @@ impl Cluster {
     /// The power fails, and a file is gone when it comes back.
     pub(super) fn restart_without(&mut self, number: u32, path: &str) {
         self.restart_on(number, |disk| disk.remove(path).unwrap());
+    }
+
+    /// Its disk is made as large as leaves so many bytes.
+    pub(super) fn leave_room(&mut self, number: u32, bytes: u64) {
+        let disk = &self.nodes[&NodeId(number)].disk;
+        disk.set_capacity(u64::MAX);
+        disk.set_capacity(u64::MAX - disk.available() + bytes);
+    }
+
+    pub(super) fn room(&self, number: u32) -> u64 {
+        self.nodes[&NodeId(number)].disk.available()
     }
 
     /// What its disk holds now.

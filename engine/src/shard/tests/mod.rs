@@ -12,6 +12,7 @@ mod remote;
 mod repeats;
 mod restarts;
 mod retention;
+mod room;
 mod spare;
 mod stalling;
 mod windows;

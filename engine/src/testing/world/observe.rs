@@ -242,6 +242,10 @@ impl World {
                 "a leader hands over since its disk is slow",
                 partitions.slow_disk_handovers,
             );
+            reached.add(
+                "a leader hands over since its disk is full",
+                partitions.full_disk_handovers,
+            );
             let many = partitions.entries_per_append_max > 1;
             reached.add("several entries are in one append", u64::from(many));
             let many = partitions.appends_in_flight_max > 1;

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 use super::batch::{Batch, BatchId, Slot};
 use super::fate::Fate;
-use super::partitioner::Partitioner;
+use super::holdings::Holdings;
+use super::partitioner::{Partitioner, leader_of};
 use super::topics::Topics;
 use super::{Delivery, ProducerOptions};
 use crate::cluster::Latest;
@@ -69,7 +70,7 @@ struct Waiting {
 
 /// The batches that wait, by partition. What is due is found without a look at each partition:
 /// thousands of them may wait for a broker.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Rows {
     /// By slot.
     rows: Vec<Row>,
@@ -79,6 +80,8 @@ struct Rows {
     full: BTreeSet<BatchId>,
     /// What batches hold that take records still.
     open_bytes: usize,
+    /// What all others hold, also those that have been sent.
+    holdings: Holdings,
 }
 
 #[derive(Debug)]
@@ -97,6 +100,16 @@ impl Row {
 }
 
 impl Rows {
+    fn new(memory_bytes: usize) -> Self {
+        Self {
+            rows: Vec::new(),
+            fronts: BTreeMap::new(),
+            full: BTreeSet::new(),
+            open_bytes: 0,
+            holdings: Holdings::new(memory_bytes),
+        }
+    }
+
     fn add(&mut self, topic: &TopicName, partition: u32) -> Slot {
         self.rows.push(Row {
             partition: TopicPartition {
@@ -120,6 +133,7 @@ impl Rows {
         if let Some(last) = waiting.back_mut().filter(|last| !last.full) {
             last.full = true;
             self.open_bytes -= last.batch.reserved_bytes();
+            self.holdings.add(&last.batch);
             if is_front {
                 self.full.insert(last.batch.id);
             }
@@ -140,6 +154,7 @@ impl Rows {
         let Waiting { batch, full } = waiting.pop_front()?;
         if !full {
             self.open_bytes -= batch.reserved_bytes();
+            self.holdings.add(&batch);
         }
         self.fronts.remove(&batch.id);
         self.full.remove(&batch.id);
@@ -163,7 +178,7 @@ impl Accumulator {
             latest,
             state: Mutex::new(State {
                 topics: Topics::default(),
-                rows: Rows::default(),
+                rows: Rows::new(options.memory_bytes),
                 outstanding: BTreeMap::new(),
                 partitioner: Partitioner::new(options.seed),
                 next_id: 0,
@@ -237,7 +252,8 @@ impl Accumulator {
         };
         let mut may_move_on = record.partition.is_none() && record.key.is_none();
         let slot = loop {
-            let partition = state.partitioner.partition_of(record, topic)?;
+            let holdings = &state.rows.holdings;
+            let partition = state.partitioner.partition_of(record, topic, holdings)?;
             let slot = topic.slot(partition, |topic| state.rows.add(topic, partition));
             match state.rows.rows[slot.0].open_batch() {
                 Some(open) => match self.append_to(open, record) {
@@ -269,6 +285,7 @@ impl Accumulator {
         let place = (slot, state.rows.rows[slot.0].partition.clone());
         let memory_of = Arc::clone(&self.memory);
         let mut batch = Batch::new(id, place, self.compression, bytes_max, now, memory_of);
+        batch.first_leader = leader_of(&topic.description, batch.partition.partition);
         let appended = batch.append(record);
         let index = appended.map_err(|error| ProduceError::Encode {
             reason: error.to_string(),
@@ -339,8 +356,10 @@ impl Accumulator {
     }
 
     /// Forgets a batch whose outcome is known.
-    pub(super) fn forget(&self, id: BatchId) {
-        self.lock().outstanding.remove(&id);
+    pub(super) fn forget(&self, batch: &Batch) {
+        let mut state = self.lock();
+        state.outstanding.remove(&batch.id);
+        state.rows.holdings.remove(batch);
     }
 
     /// The partitions that have a batch which should go now, the one that was begun first before the
@@ -561,6 +580,61 @@ mod tests {
             assert_eq!(waiting.filter(|it| !it.full).count(), 1, "{bytes} bytes");
             let partitions = state.rows.rows.len();
             assert_eq!(partitions, 12, "they go everywhere");
+        }
+    }
+
+    /// How many of 1,200 batches of 500 bytes go to each partition. All but the `stalled` brokers answer, in
+    /// order, whenever memory is used up.
+    fn spread(accumulator: &Accumulator, leaders: &[i32], stalled: &[i32]) -> Vec<u32> {
+        let described: Vec<_> = leaders.iter().copied().map(Some).collect();
+        let latest = &accumulator.latest;
+        latest.replace(|last| last.next([topic("t", &described)]));
+        let place = |slot| usize::try_from(accumulator.partition(slot).partition).unwrap();
+        let mut answered = vec![0; leaders.len()];
+        for _ in 0..1_200 {
+            while accumulator.free_bytes() > 0 {
+                append(accumulator, None, 470);
+            }
+            let now = Instant::now();
+            let mut due = accumulator.due(now).0.into_iter();
+            let slot = due.find(|&slot| !stalled.contains(&leaders[place(slot)]));
+            let slot = slot.expect("all memory waits for those that stall");
+            accumulator.forget(&accumulator.take(slot, now).unwrap());
+            answered[place(slot)] += 1;
+        }
+        answered
+    }
+
+    #[test]
+    fn brokers_that_stall_hold_up_no_record_without_a_key_and_get_their_part_again() {
+        for (partitions, stalled) in [(6, &[0][..]), (6, &[0, 2]), (300, &[1])] {
+            let leaders: Vec<i32> = (0..partitions).map(|it| it % 3).collect();
+            let accumulator = accumulator_with(24 * 500);
+            spread(&accumulator, &leaders, stalled);
+            spread(&accumulator, &leaders, &[]);
+            let again = spread(&accumulator, &leaders, &[]);
+            assert!(again.iter().all(|&it| it == again[0]), "{again:?}");
+        }
+    }
+
+    #[test]
+    fn brokers_that_keep_pace_get_equal_parts_however_they_are_placed() {
+        let in_rows: Vec<i32> = (0..60).map(|it| it / 20).collect();
+        for leaders in [&[0, 0, 0, 1][..], &[7; 3], &in_rows] {
+            let parts = spread(&accumulator_with(24 * 500), leaders, &[]);
+            assert!(parts.iter().all(|&it| it == parts[0]), "{parts:?}");
+        }
+    }
+
+    #[test]
+    fn a_broker_that_stalls_gets_its_part_until_it_holds_too_much() {
+        for (leaders, held) in [(&[0, 1, 1, 1][..], 8), (&[0, 0, 1, 2], 16)] {
+            let accumulator = accumulator_with(24 * 500);
+            spread(&accumulator, leaders, &[0]);
+            let state = accumulator.lock();
+            let waiting = state.rows.rows.iter().flat_map(|row| &row.waiting);
+            let stalled = waiting.filter(|it| it.batch.first_leader == Some(0));
+            assert_eq!(stalled.count(), held);
         }
     }
 

@@ -62,6 +62,8 @@ pub(super) struct Batch {
     pub(super) slot: Slot,
     pub(super) partition: TopicPartition,
     pub(super) begun: Instant,
+    /// Who led the partition then.
+    pub(super) first_leader: Option<i32>,
     pub(super) attempts: Attempts,
     /// What went wrong last.
     pub(super) last_error: Option<String>,
@@ -104,6 +106,7 @@ impl Batch {
             slot,
             partition,
             begun,
+            first_leader: None,
             attempts: Attempts::NotWritten,
             last_error: None,
             body: Body::Records(RecordBatchBuilder::new(compression, bytes_max)),

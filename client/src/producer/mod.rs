@@ -3,6 +3,7 @@
 mod accumulator;
 mod batch;
 mod fate;
+mod holdings;
 mod lane;
 mod partitioner;
 mod sender;
@@ -55,6 +56,9 @@ impl Record {
     }
 
     /// Sets the key: records of one key go to one partition, in order.
+    ///
+    /// Those without one go to one partition after the other, a batch to each. They pass over those of a broker
+    /// that is slower than others, while it holds a quarter more than its share of [`ProducerBuilder::memory_bytes`].
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self

@@ -1,6 +1,9 @@
 //! Which partition a record goes to.
 
+use std::collections::BTreeMap;
+
 use super::accumulator::NewRecord;
+use super::holdings::Holdings;
 use super::topics::Topic;
 use crate::cluster::TopicDescription;
 use crate::error::MetadataError;
@@ -60,7 +63,7 @@ pub(super) struct Partitioner {
 /// The next, where Kafka's own client draws one: all partitions get as much, and neighbours are
 /// written to together. Their files were made one after the other, so their inodes share blocks, and
 /// a file system without a journal writes such a block once for several of them. Each producer begins
-/// somewhere else.
+/// somewhere else. Those of a slow broker are passed over: see [`Holdings`].
 ///
 /// They move on when they would begin a batch, never from one that takes more: with a thousand
 /// partitions nobody would come back to fill it.
@@ -70,12 +73,31 @@ pub(super) struct Sticky {
     /// What has gone there.
     bytes: usize,
     moves_on: bool,
+    /// How many of the topic's partitions each broker leads, and all of them together.
+    led_by: BTreeMap<i32, u32>,
+    led: u32,
 }
 
 impl Sticky {
+    pub(super) fn new(topic: &TopicDescription) -> Self {
+        let mut sticky = Self::default();
+        sticky.look_at(topic);
+        sticky
+    }
+
     /// The topic is described anew: what has lost its leader gets no more.
     pub(super) fn look_at(&mut self, topic: &TopicDescription) {
-        self.moves_on |= !self.partition.is_some_and(|of| is_led(topic, of));
+        self.moves_on |= self.partition.and_then(|of| leader_of(topic, of)).is_none();
+        self.led_by.clear();
+        for leader in topic.partitions.values().filter_map(|it| it.leader) {
+            *self.led_by.entry(leader).or_default() += 1;
+        }
+        self.led = self.led_by.values().sum();
+    }
+
+    fn share_of(&self, leader: i32) -> f64 {
+        let led_by = self.led_by.get(&leader);
+        led_by.map_or(0.0, |&count| f64::from(count) / f64::from(self.led))
     }
 
     /// What has gone to the partition, in bytes, with the record that was placed last.
@@ -101,6 +123,7 @@ impl Partitioner {
         &mut self,
         record: &NewRecord<'_>,
         topic: &mut Topic,
+        holdings: &Holdings,
     ) -> Result<u32, MetadataError> {
         let partitions = topic.description.partition_count();
         match (record.partition, record.key) {
@@ -113,7 +136,12 @@ impl Partitioner {
             }
             (Some(partition), _) => Ok(partition),
             (None, Some(key)) => Ok(partition_of_key(key, partitions)),
-            (None, None) => Ok(self.choose(&topic.description, &mut topic.sticky, record.bytes)),
+            (None, None) => Ok(self.choose(
+                &topic.description,
+                &mut topic.sticky,
+                holdings,
+                record.bytes,
+            )),
         }
     }
 
@@ -121,6 +149,7 @@ impl Partitioner {
         &mut self,
         topic: &TopicDescription,
         sticky: &mut Sticky,
+        holdings: &Holdings,
         record_bytes: usize,
     ) -> u32 {
         if let Some(partition) = sticky.partition
@@ -129,34 +158,34 @@ impl Partitioner {
             sticky.bytes += record_bytes;
             return partition;
         }
-        let partition = self.next(topic, sticky.partition);
-        *sticky = Sticky {
-            partition: Some(partition),
-            bytes: record_bytes,
-            moves_on: false,
-        };
+        let partition = self.next(topic, sticky, holdings);
+        sticky.partition = Some(partition);
+        sticky.bytes = record_bytes;
+        sticky.moves_on = false;
         partition
     }
 
-    fn next(&mut self, topic: &TopicDescription, last: Option<u32>) -> u32 {
+    fn next(&mut self, topic: &TopicDescription, sticky: &Sticky, holdings: &Holdings) -> u32 {
+        let last = sticky.partition;
         let from = match last {
             Some(last) => last + 1,
             None => self.rng.u32(0..topic.partition_count().max(1)),
         };
         let behind = topic.partitions.range(from..);
         let before = topic.partitions.range(..from);
-        let led = behind.chain(before).find(|(_, of)| of.leader.is_some());
+        // Not all can hold more than their share.
+        let keeps_pace = |leader| !holdings.is_slow(leader, sticky.share_of(leader));
+        let led = behind
+            .chain(before)
+            .find(|(_, of)| of.leader.is_some_and(keeps_pace));
         led.map(|(&partition, _)| partition)
             .or(last)
             .unwrap_or(from)
     }
 }
 
-fn is_led(topic: &TopicDescription, partition: u32) -> bool {
-    topic
-        .partitions
-        .get(&partition)
-        .is_some_and(|partition| partition.leader.is_some())
+pub(super) fn leader_of(topic: &TopicDescription, partition: u32) -> Option<i32> {
+    topic.partitions.get(&partition)?.leader
 }
 
 #[cfg(test)]
@@ -165,6 +194,8 @@ pub(super) mod tests {
 
     use super::*;
     use crate::cluster::PartitionDescription;
+
+    static IDLE: Holdings = Holdings::new(1 << 20);
 
     #[test]
     fn hashes_are_kafkas() {
@@ -209,8 +240,8 @@ pub(super) mod tests {
         let mut seen = [0; 3];
         let mut last = None;
         for _ in 0..50 {
-            let first = partitioner.choose(&topic, &mut sticky, 60);
-            assert_eq!(partitioner.choose(&topic, &mut sticky, 60), first);
+            let first = partitioner.choose(&topic, &mut sticky, &IDLE, 60);
+            assert_eq!(partitioner.choose(&topic, &mut sticky, &IDLE, 60), first);
             assert_eq!(sticky.bytes(), 120);
             assert_ne!(Some(first), last);
             last = Some(first);
@@ -227,7 +258,7 @@ pub(super) mod tests {
             let (mut partitioner, mut sticky) = (Partitioner::new(seed), Sticky::default());
             let mut step = || {
                 sticky.move_on();
-                partitioner.choose(&topic, &mut sticky, 1)
+                partitioner.choose(&topic, &mut sticky, &IDLE, 1)
             };
             (0..200).map(|_| step()).collect()
         };
@@ -243,20 +274,20 @@ pub(super) mod tests {
     fn a_partition_without_a_leader_is_left() {
         let (mut partitioner, mut sticky) = (Partitioner::new(7), Sticky::default());
         let both = topic("t", &[Some(1), Some(1)]);
-        let first = partitioner.choose(&both, &mut sticky, 1);
+        let first = partitioner.choose(&both, &mut sticky, &IDLE, 1);
         sticky.look_at(&both);
-        assert_eq!(partitioner.choose(&both, &mut sticky, 1), first);
+        assert_eq!(partitioner.choose(&both, &mut sticky, &IDLE, 1), first);
         let mut leaders = [Some(1); 2];
         leaders[usize::try_from(first).unwrap()] = None;
         let one = topic("t", &leaders);
         sticky.look_at(&one);
-        assert_eq!(partitioner.choose(&one, &mut sticky, 1), 1 - first);
+        assert_eq!(partitioner.choose(&one, &mut sticky, &IDLE, 1), 1 - first);
     }
 
     #[test]
     fn a_topic_without_leaders_still_gets_a_partition() {
         let (mut partitioner, mut sticky) = (Partitioner::new(7), Sticky::default());
         let topic = topic("t", &[None, None]);
-        assert!(partitioner.choose(&topic, &mut sticky, 1) < 2);
+        assert!(partitioner.choose(&topic, &mut sticky, &IDLE, 1) < 2);
     }
 }

@@ -616,7 +616,7 @@ impl Sender {
     }
 
     fn finish(&self, batch: Batch, outcome: BatchOutcome) {
-        self.accumulator.forget(batch.id);
+        self.accumulator.forget(&batch);
         batch.finish(outcome);
     }
 

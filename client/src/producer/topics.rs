@@ -46,8 +46,8 @@ impl Topics {
         let place = self.topics.len();
         self.places.insert(name.clone(), place);
         self.topics.push(Topic {
+            sticky: Sticky::new(&description),
             description,
-            sticky: Sticky::default(),
             slots: Vec::new(),
             is_there: true,
         });

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::connection::{Connection, ConnectionOptions};
 use crate::error::{CallError, ConnectError, MetadataError};
+use crate::questions::Questions;
 use crate::transport::Transport;
 
 /// Longer waits are cut to this, ten years: as good as for ever, and no sum with it overflows.
@@ -193,6 +194,7 @@ pub(crate) struct Cluster {
     allow_auto_topic_creation: bool,
     pub(crate) latest: Arc<Latest>,
     refreshing: tokio::sync::Mutex<()>,
+    questions: Questions,
     connections: Mutex<BTreeMap<(Peer, Lane), Slot>>,
     next_lane: AtomicU64,
     next_peer: AtomicUsize,
@@ -212,6 +214,7 @@ impl Cluster {
             allow_auto_topic_creation,
             latest: Arc::default(),
             refreshing: tokio::sync::Mutex::default(),
+            questions: Questions::default(),
             connections: Mutex::default(),
             next_lane: AtomicU64::new(0),
             next_peer: AtomicUsize::new(0),
@@ -381,25 +384,24 @@ impl Cluster {
         let known = self.metadata().topic(name).map(Arc::clone);
         match known {
             Some(topic) => Ok(topic),
-            None => self.fetch_topic(name, self.allow_auto_topic_creation).await,
+            None => self.fetch_topic(name).await,
         }
     }
 
     /// Asks for a topic until it is there or cannot be had.
-    pub(crate) async fn fetch_topic(
-        &self,
-        name: &TopicName,
-        may_be_created: bool,
-    ) -> Result<Arc<TopicDescription>, MetadataError> {
+    async fn fetch_topic(&self, name: &TopicName) -> Result<Arc<TopicDescription>, MetadataError> {
+        let may_be_created = self.allow_auto_topic_creation;
         let started = Instant::now();
         let mut backoff = Backoff::default();
         loop {
-            let turn = self.refreshing.lock().await;
-            let topics = vec![requested_topic(name)];
-            let answer = self.ask(Some(topics), may_be_created).await;
-            drop(turn);
-            let (error, wait) = match answer {
-                Ok(answer) => match topic_error(&answer, name) {
+            let question = self.questions.join(name);
+            let ask = || async {
+                let _turn = self.refreshing.lock().await;
+                let topics = question.close().iter().map(requested_topic).collect();
+                self.ask(Some(topics), may_be_created).await
+            };
+            let (error, wait) = match question.answer.get_or_init(ask).await {
+                Ok(answer) => match topic_error(answer, name) {
                     ErrorCode::None => {
                         if let Some(topic) = self.metadata().topic(name) {
                             return Ok(Arc::clone(topic));
@@ -419,8 +421,8 @@ impl Cluster {
                         (failed, METADATA_WAIT)
                     }
                 },
-                Err(error) if error.is_retriable() => (error.into(), METADATA_WAIT),
-                Err(error) => return Err(error.into()),
+                Err(error) if error.is_retriable() => (error.clone().into(), METADATA_WAIT),
+                Err(error) => return Err(error.clone().into()),
             };
             if started.elapsed() >= wait {
                 return Err(error);
@@ -588,7 +590,7 @@ impl Backoff {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing here panics with the value half changed.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

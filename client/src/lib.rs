@@ -18,6 +18,7 @@ mod consumer;
 mod error;
 mod offsets;
 mod producer;
+mod questions;
 mod quic;
 mod quorum;
 mod transport;

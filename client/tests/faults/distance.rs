@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use highwater_client::{Producer, Record};
+use futures_util::future::join_all;
+use highwater_client::{Client, Producer, Record, TopicName};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::Cluster;
 use crate::{connect_in_memory, topic};
@@ -55,4 +56,61 @@ async fn who_sends_little_is_spaced_no_more() {
     }
     let wait = longest_wait(&producer, 4, 1).await;
     assert!(wait < ROUND_TRIP + 5 * MS, "{wait:?}");
+}
+
+/// Is connected, but does not know of [`topic`] yet.
+async fn new_producer(creates: bool) -> Producer {
+    let cluster = Cluster::start_in_memory(1, &[("t", 1), ("first", 1)]);
+    cluster.delay_answers(ROUND_TRIP);
+    let client = Client::builder()
+        .bootstrap(&cluster.bootstrap)
+        .transport(cluster.transport())
+        .allow_auto_topic_creation(creates);
+    let producer = client.connect().await.unwrap().producer().build();
+    let first = Record::new(&TopicName::new("first").unwrap());
+    producer.send(first).await.unwrap().await.unwrap();
+    producer
+}
+
+fn numbered(number: usize) -> Record {
+    Record::new(&TopicName::new(&format!("t{number}")).unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_begin_together_ask_together() {
+    // The first asks alone, and a request names a hundred at most.
+    for (topics, round_trips) in [(1, 2), (100, 2), (1_200, 13)] {
+        let producer = new_producer(true).await;
+        let begun = Instant::now();
+        let taken = join_all((0..1_200).map(|it| producer.send(numbered(it % topics)))).await;
+        assert!(taken.iter().all(Result::is_ok));
+        let took = begun.elapsed().as_millis() / ROUND_TRIP.as_millis();
+        assert_eq!(took, round_trips, "{topics} topics");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_asks_together_with_others_has_an_answer_of_their_own() {
+    let producer = new_producer(false).await;
+    let begun = Instant::now();
+    let absent = join_all((0..200).map(|it| producer.send(numbered(it))));
+    let (absent, present) = tokio::join!(absent, producer.send(Record::new(&topic())));
+    assert!(present.is_ok());
+    for (number, refused) in absent.into_iter().enumerate() {
+        let expected = format!("topic t{number} does not exist");
+        assert_eq!(refused.unwrap_err().to_string(), expected);
+    }
+    assert!(begun.elapsed() < 20 * ROUND_TRIP, "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_asks_when_who_asked_for_all_gives_up() {
+    let producer = new_producer(true).await;
+    let (_, impatient, patient) = tokio::join!(
+        producer.send(numbered(0)),
+        timeout(ROUND_TRIP * 3 / 2, producer.send(numbered(1))),
+        timeout(ROUND_TRIP * 3, producer.send(numbered(2))),
+    );
+    assert!(impatient.is_err());
+    assert!(patient.unwrap().is_ok());
 }

@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""What loopback and one fast disk hide: nodes that are far apart, a slow disk, a narrow link.
+"""What loopback and one fast disk hide: nodes that are far apart, a slow disk or processor, a narrow link.
 
     slowness.py --dir /var/lib
 
 distance: one partition, with round trips of 2, 20 and 80 ms between nodes; the client is near all of them.
 disk: each node's takes 100 MB/s, and then that of one 5. Needs the cgroup blkio (version 1).
+processor: one node gets a twentieth of one. Needs the cgroup cpu (version 1).
 link: a node has missed 30 MB, and is sent them at 5 MB/s.
 
 Each run has a cluster of its own, in network namespaces. Needs root, and Linux 6.2. All that was made is gone
@@ -30,7 +31,9 @@ from scale import own_bytes
 from wires import Wires, make_device
 
 MTU = 1_500
-BLKIO = pathlib.Path("/sys/fs/cgroup/blkio")
+CGROUPS = pathlib.Path("/sys/fs/cgroup")
+# A producer cannot send such records to another node.
+KEYED = ["--keys", 10_000]
 CATCH_UP_PATIENCE_S = 30
 
 Figures = Iterator[tuple[str, float]]
@@ -89,27 +92,38 @@ def distance(options: argparse.Namespace) -> Figures:
 
 
 @contextlib.contextmanager
+def cgroup(controller: str, pid: int) -> Iterator[pathlib.Path]:
+    """A process in a group of its own."""
+    root = CGROUPS / controller
+    if not root.is_dir():
+        raise Failed(f"a node cannot be slowed down: that takes {root}")
+    group = root / f"highwater-{pid}"
+    group.mkdir()
+    try:
+        (group / "cgroup.procs").write_text(str(pid))
+        yield group
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            (root / "cgroup.procs").write_text(str(pid))
+        group.rmdir()
+
+
+@contextlib.contextmanager
 def throttled(pid: int, folder: pathlib.Path) -> Iterator[Callable[[float], None]]:
     """Gives what sets how many bytes a second a process may write to the folder's disk."""
     number = folder.stat().st_dev
     device = pathlib.Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
     whole = (device.parent if (device / "partition").exists() else device) / "dev"
-    if not BLKIO.is_dir() or not whole.exists():
-        raise Failed(f"a disk cannot be slowed down: that takes {BLKIO}, and {folder} on a block device")
-    group = BLKIO / f"highwater-{pid}"
+    if not whole.exists():
+        raise Failed(f"a disk cannot be slowed down: {folder} is not on a block device")
+    with cgroup("blkio", pid) as group:
+        def limit(rate: float) -> None:
+            (group / "blkio.throttle.write_bps_device").write_text(f"{whole.read_text().strip()} {rate:.0f}")
 
-    def limit(rate: float) -> None:
-        (group / "blkio.throttle.write_bps_device").write_text(f"{whole.read_text().strip()} {rate:.0f}")
-
-    group.mkdir()
-    try:
-        (group / "cgroup.procs").write_text(str(pid))
-        yield limit
-    finally:
-        limit(0)
-        with contextlib.suppress(ProcessLookupError):
-            (BLKIO / "cgroup.procs").write_text(str(pid))
-        group.rmdir()
+        try:
+            yield limit
+        finally:
+            limit(0)
 
 
 def disk(options: argparse.Namespace) -> Figures:
@@ -117,7 +131,7 @@ def disk(options: argparse.Namespace) -> Figures:
         limits = [stack.enter_context(throttled(pid, options.dir)) for pid in site.servers.pids]
         for limit in limits:
             limit(100e6)
-        load = ["--memory-bytes", 8 << 20]
+        load = ["--memory-bytes", 8 << 20, *KEYED]
         yield "disks alike, MB/s", produce(site, 2, 2, *load)["bytes_per_second"] / 1e6
         yield "disks alike, MB of a node", own_bytes(site.servers.pids[-1:]) / 1e6
         limits[-1](5e6)
@@ -125,6 +139,16 @@ def disk(options: argparse.Namespace) -> Figures:
         yield "one is slow, its first 20 s, MB/s", report["bytes_per_second"] / 1e6
         yield "one is slow, longest wait in s", report["max_us"] / 1e6
         yield "one is slow, MB of that node", own_bytes(site.servers.pids[-1:]) / 1e6
+
+
+def processor(options: argparse.Namespace) -> Figures:
+    with cluster(options, 0, partitions=6) as site, cgroup("cpu", site.servers.pids[-1]) as group:
+        load = ["--memory-bytes", 8 << 20]
+        yield "processors alike, MB/s", produce(site, 2, 2, *load)["bytes_per_second"] / 1e6
+        period_us = int((group / "cpu.cfs_period_us").read_text())
+        (group / "cpu.cfs_quota_us").write_text(str(period_us // 20))
+        for name, keys in (("with", KEYED), ("without", [])):
+            yield f"one is starved, {name} keys, MB/s", produce(site, 2, 4, *load, *keys)["bytes_per_second"] / 1e6
 
 
 def has_caught_up(site: Site) -> bool:
@@ -146,7 +170,7 @@ def link(options: argparse.Namespace) -> Figures:
         yield f"caught up after s (inf: not in {CATCH_UP_PATIENCE_S})", took if took < CATCH_UP_PATIENCE_S else math.inf
 
 
-CASES = {case.__name__: case for case in (distance, disk, link)}
+CASES = {case.__name__: case for case in (distance, disk, processor, link)}
 
 
 def parse() -> argparse.Namespace:

@@ -636,6 +636,11 @@ impl Cluster {
         disk.set_capacity(u64::MAX - disk.available() + bytes);
     }
 
+    /// Somebody else takes all room, and whatever is freed.
+    pub(super) fn keep_full(&mut self, number: u32) {
+        self.nodes[&NodeId(number)].disk.set_capacity(0);
+    }
+
     pub(super) fn room(&self, number: u32) -> u64 {
         self.nodes[&NodeId(number)].disk.available()
     }

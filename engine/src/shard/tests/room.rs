@@ -21,6 +21,7 @@ fn config(retention_bytes: Option<u64>) -> GroupConfig {
         segment_bytes: 128 << 10,
         max_message_bytes: 2 * RECORD_BYTES,
         retention_bytes,
+        retention_ms: None,
         ..GroupConfig::default()
     }
 }
@@ -167,28 +168,31 @@ fn f28_retention_frees_a_quorum_that_can_commit_nothing() {
 
 /// The leader's log starts there, and no other does.
 fn moved_in_need() -> (Cluster, Offset) {
-    let mut cluster = filled(&[1], 0);
+    let mut cluster = filled(&[], 0);
+    cluster.keep_full(1);
     cluster.cut(2);
     cluster.submit_together(1, (0..20).map(|_| record()));
+    cluster.run(SECOND);
     cluster.configure(config(Some(256 << 10)));
     cluster.run_until(|cluster| cluster.status(1).log_start_offset > Offset::ZERO);
     let start = cluster.status(1).log_start_offset;
-    assert_eq!(cluster.status(3).log_start_offset, Offset::ZERO);
     cluster.configure(config(None));
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.status(3).log_start_offset, Offset::ZERO);
     (cluster, start)
 }
 
 #[test]
 fn a_log_start_that_was_moved_in_need_is_committed_later() {
     let (mut cluster, start) = moved_in_need();
-    cluster.run_until(|cluster| cluster.status(3).log_start_offset >= start);
+    cluster.leave_room(1, 1 << 30);
+    cluster.run_until(|cluster| cluster.status(3).log_start_offset == start);
 }
 
 #[test]
-fn deleting_what_only_the_leader_has_let_go_of_needs_a_quorum() {
+fn deleting_what_only_the_leader_has_let_go_of_needs_a_commit() {
     let (mut cluster, start) = moved_in_need();
     let before = Some(start);
-    cluster.cut(3);
     let answer = cluster.ask(1, Op::DeleteRecords { before });
     assert!(!matches!(answer, Some(Ok(_))), "{answer:?}");
 }

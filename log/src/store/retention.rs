@@ -46,7 +46,7 @@ impl<S: Storage> Store<S> {
         start.filter(|&start| start > state.log_start_offset)
     }
 
-    /// Moves the log start, once the move is committed, and lets go of whole sealed files below
+    /// Moves the log start to a committed offset, and lets go of whole sealed files below
     /// it, oldest first. The newest file with a snapshot stays: what it carries is needed at
     /// the next start. Gives the log's first index then.
     ///

@@ -223,6 +223,10 @@ impl Plan {
         };
         let (disk_read_errors, disk_read_flips) = (chance(0.02), chance(0.001));
         let mut pipelined = stream(seed, "pipelined");
+        let bulk_delay = match stream(seed, "bulk").u8(..6) {
+            0 if net => Duration::from_secs(1),
+            _ => Duration::ZERO,
+        };
         let mut plan = Plan {
             seed,
             profile,
@@ -260,16 +264,14 @@ impl Plan {
             pause_max: pause_max(seed, batch_records_max),
             turbulence: Duration::from_secs(60),
             acked_min: 1_000,
-            patience: Duration::from_secs(60),
+            // Who catches up gets one window for each such delay, and windows may be small.
+            patience: Duration::from_secs(60) + bulk_delay * 1_200,
             loss,
             duplication,
             reordering,
             garbling,
             delay_max: Duration::from_micros(rng.u64(200..20_000)),
-            bulk_delay: match stream(seed, "bulk").u8(..6) {
-                0 if net => Duration::from_secs(1),
-                _ => Duration::ZERO,
-            },
+            bulk_delay,
             hangup,
             answer_max: Duration::from_millis(match rng.bool() {
                 true => rng.u64(50..600),

@@ -5,6 +5,7 @@
 //! bytes without it 3.0 GB/s at 0.6. A first packet of 12,000 bytes or more never completes
 //! a handshake, so only the upper bound of path MTU discovery is raised.
 
+mod congestion;
 mod connection;
 mod endpoint;
 mod socket;
@@ -24,6 +25,7 @@ use quinn_proto::{
 };
 use socket2::{Domain, Protocol, Socket, Type};
 
+use self::congestion::Congestion;
 pub(crate) use self::connection::Connection;
 pub use self::endpoint::Traffic;
 pub(crate) use self::endpoint::{Endpoint, Incoming};
@@ -140,12 +142,12 @@ pub(crate) enum Path {
 }
 
 impl Path {
-    fn congestion(self) -> CubicConfig {
+    fn congestion(self) -> Congestion {
         let mut cubic = CubicConfig::default();
         if self == Path::Loopback {
             cubic.initial_window(LOOPBACK_INITIAL_WINDOW);
         }
-        cubic
+        Congestion(Arc::new(cubic))
     }
 
     fn datagram_bytes_max(self) -> u16 {

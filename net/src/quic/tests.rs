@@ -1,6 +1,6 @@
 use std::net::Ipv4Addr;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use bytes::Bytes;
 use quinn_proto::ConnectionError;
@@ -21,6 +21,10 @@ const SHAPE: Shape = Shape {
     streams_max: 2,
     keep_alive: None,
     idle_timeout: Duration::from_secs(20),
+};
+
+const ETHERNET: Path = Path::Network {
+    datagram_bytes_max: NETWORK_DATAGRAM_BYTES_MAX,
 };
 
 const HERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -132,10 +136,7 @@ async fn read_to_end(stream: &mut RecvStream) -> Result<Vec<u8>, ReadError> {
 /// many of which go into one system call.
 #[tokio::test]
 async fn long_streams_arrive_whole_whatever_the_datagrams() {
-    let small = Path::Network {
-        datagram_bytes_max: NETWORK_DATAGRAM_BYTES_MAX,
-    };
-    for path in [Path::Loopback, small] {
+    for path in [Path::Loopback, ETHERNET] {
         let pair = Pair::new(path);
         let (server, client) = pair.connect().await;
         let sent = message(20 << 20);
@@ -184,11 +185,91 @@ async fn half_of_loopbacks_largest_datagram_is_tried_next() {
     has_datagrams_of(&client, LOOPBACK_DATAGRAM_BYTES_MAX / 2).await;
 }
 
+/// As behind a NAT that has forgotten it (F46): what goes to the old port is lost.
+#[tokio::test]
+async fn a_connection_outlives_a_change_of_the_clients_port() {
+    let pair = Pair::new(ETHERNET);
+    let bind = async || tokio::net::UdpSocket::bind(HERE).await.unwrap();
+    let (inside, old, new) = (bind().await, bind().await, bind().await);
+    let relay = async |outside: &tokio::net::UdpSocket| {
+        let (mut out, mut back) = ([0; 2_048], [0; 2_048]);
+        let client_at = inside.peek_sender().await.unwrap();
+        loop {
+            let sent = tokio::select! {
+                Ok(len) = inside.recv(&mut out) => outside.send_to(&out[..len], pair.server.local_addr()),
+                Ok(len) = outside.recv(&mut back) => inside.send_to(&back[..len], client_at),
+            };
+            sent.await.unwrap();
+        }
+    };
+    let (server, client) = tokio::select! {
+        ends = pair.connect_to(inside.local_addr().unwrap()) => ends,
+        never = relay(&old) => never,
+    };
+    let (mut send, _receive) = client.open_bi().await.unwrap();
+    send.write_all_chunks(&mut [message(1 << 20)])
+        .await
+        .unwrap();
+    drop(send);
+    let receive = async { read_to_end(&mut server.accept_bi().await.unwrap().1).await };
+    tokio::select! {
+        read = timeout(PATIENCE, receive) => assert!(read.unwrap().unwrap() == message(1 << 20)),
+        _ = relay(&new) => {}
+    }
+    assert_eq!(server.remote_address(), new.local_addr().unwrap());
+}
+
+/// A connection whose relay loses as many of the next datagrams as the counter says.
+async fn lossy(pair: &Pair, at_first: usize) -> (Connection, Connection, Arc<AtomicUsize>) {
+    let to_lose = Arc::new(AtomicUsize::new(at_first));
+    let left = to_lose.clone();
+    let arrives = move |_| {
+        let before = left.load(Relaxed);
+        left.store(before.saturating_sub(1), Relaxed);
+        before == 0
+    };
+    let (server, client) = pair.connect_through(arrives).await;
+    for end in [&server, &client] {
+        has_datagrams_of(end, NETWORK_DATAGRAM_BYTES_MAX).await;
+    }
+    (server, client, to_lose)
+}
+
+/// Waits until an end has seen a loss.
+async fn is_in_slow_start_after_loss(end: &Connection) -> bool {
+    let seen = async {
+        while end.with(|entry| entry.quic.stats().path.congestion_events) == 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(PATIENCE, seen).await.unwrap();
+    end.with(|entry| entry.quic.congestion_state().metrics().ssthresh) == Some(u64::MAX)
+}
+
+#[tokio::test]
+async fn dialling_a_node_before_it_is_up_does_not_end_slow_start() {
+    let pair = Pair::new(ETHERNET);
+    let (_server, client, _) = lossy(&pair, 6).await;
+    assert!(is_in_slow_start_after_loss(&client).await);
+}
+
+#[tokio::test]
+async fn an_outage_ends_slow_start_only_where_much_was_on_its_way() {
+    for (bytes, goes_on) in [(1, true), (5_000, false), (1 << 20, false)] {
+        let pair = Pair::new(ETHERNET);
+        let (_server, client, to_lose) = lossy(&pair, 0).await;
+        let (mut send, _receive) = client.open_bi().await.unwrap();
+        to_lose.store(6, Relaxed);
+        send.write_all_chunks(&mut [message(bytes)]).await.unwrap();
+        let is_in_slow_start = is_in_slow_start_after_loss(&client).await;
+        assert_eq!(is_in_slow_start, goes_on, "{bytes} bytes");
+    }
+}
+
 /// A socket that is full drops large datagrams and has room for small ones, as a path does that has shrunk.
 #[tokio::test]
 async fn large_datagrams_are_tried_again_when_losses_have_looked_like_a_black_hole() {
-    let ethernet = Datagrams::default().path_to(Ipv4Addr::new(10, 0, 0, 1).into());
-    for path in [Path::Loopback, ethernet] {
+    for path in [Path::Loopback, ETHERNET] {
         let pair = Pair::new(path);
         let is_full = Arc::new(AtomicBool::new(false));
         let full = is_full.clone();

@@ -14,7 +14,7 @@ use highwater_protocol::{ApiKey, ErrorCode};
 use highwater_record::{Offset, TopicName, TopicPartition};
 
 use crate::StartAt;
-use crate::cluster::{Broker, Cluster, Lane, TopicDescription, wire_name};
+use crate::cluster::{Broker, Cluster, TopicDescription, wire_name};
 use crate::error::{AdminError, CallError};
 use crate::offsets::{OffsetQuery, list_offsets};
 use crate::quorum::{QuorumDescription, describe_quorums};
@@ -167,11 +167,12 @@ impl Admin {
                     .with_replication_factor(topic.replication_factor)
                     .with_configs(configs),
             ]);
-        let answer = self.change(&request).await?;
+        let controller = self.cluster.controller_connection().await?;
+        let answer = controller.call_within(&request, self.timeout()).await?;
         let result = answer.topics.iter().find(|result| result.name == name);
         let result = result.ok_or_else(|| missing(&subject))?;
         check(subject, result.error_code, result.error_message.as_ref())?;
-        self.cluster.settle_topic(&topic.name).await;
+        self.cluster.settle_topic(&controller, &topic.name).await;
         Ok(())
     }
 
@@ -253,8 +254,7 @@ impl Admin {
         broker: i32,
     ) -> Result<Vec<ConfigEntry>, AdminError> {
         let request = configs_of(BROKER_RESOURCE, &broker.to_string());
-        let connection = self.cluster.connection(broker, Lane::Control).await;
-        let answer = connection.map_err(CallError::from)?.call(&request).await?;
+        let (_, answer) = self.cluster.call_broker(broker, &request).await?;
         config_entries(format!("broker {broker}"), &answer, SET_FOR_BROKER)
     }
 
@@ -288,7 +288,8 @@ impl Admin {
                 .with_resource_name(owned(topic.as_str()))
                 .with_configs(changes.iter().map(alterable).collect()),
         ]);
-        let answer = self.change(&request).await?;
+        let controller = self.cluster.controller_connection().await?;
+        let answer = controller.call_within(&request, self.timeout()).await?;
         let result = answer.responses.first().ok_or_else(|| missing(&subject))?;
         check(subject, result.error_code, result.error_message.as_ref())
     }
@@ -310,7 +311,8 @@ impl Admin {
                 brokers: metadata.brokers.values().cloned().collect(),
             });
         }
-        let answer = connection.call(&DescribeClusterRequest::default()).await?;
+        let request = DescribeClusterRequest::default();
+        let (_, answer) = self.cluster.call_any(&request).await?;
         let message = answer.error_message.as_ref();
         check("the cluster".to_owned(), answer.error_code, message)?;
         let brokers = answer.brokers.iter().filter_map(|broker| {
@@ -364,14 +366,6 @@ impl Admin {
 
     fn timeout(&self) -> Duration {
         self.cluster.options.request_timeout + CHANGE_TIMEOUT
-    }
-
-    async fn change<C: highwater_protocol::Call>(
-        &self,
-        request: &C,
-    ) -> Result<C::Answer, CallError> {
-        let connection = self.cluster.controller_connection().await?;
-        connection.call_within(request, self.timeout()).await
     }
 }
 

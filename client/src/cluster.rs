@@ -342,20 +342,6 @@ impl Cluster {
         first(self.peers(), ask).await.map_err(nobody)
     }
 
-    /// A connection to the controller; brokers forward, so any other will do if it is unknown or
-    /// gone.
-    pub(crate) async fn controller_connection(&self) -> Result<Connection, CallError> {
-        if self.metadata().generation == 0 {
-            self.refresh(&[]).await?;
-        }
-        if let Some(broker) = self.metadata().controller
-            && let Ok(connection) = self.connection(broker, Lane::Control).await
-        {
-            return Ok(connection);
-        }
-        Ok(self.any_connection().await?)
-    }
-
     /// Asks for some topics again, unless somebody else did meanwhile. No topics: brokers only. Never
     /// creates one: it may have been deleted since somebody used it.
     pub(crate) async fn refresh(&self, topics: &[TopicName]) -> Result<(), CallError> {
@@ -433,11 +419,19 @@ impl Cluster {
 
     /// Waits until every broker that answers knows a topic that was just created, or for
     /// [`CREATION_WAIT`]: whoever asks one of them next is not to be told that there is none.
-    pub(crate) async fn settle_topic(&self, name: &TopicName) {
+    pub(crate) async fn settle_topic(&self, creator: &Connection, name: &TopicName) {
+        // At a cluster's first start the creation has waited for brokers that are not known here yet.
+        if let Ok(answer) = creator.call_within(&brokers_only(), CREATION_WAIT).await {
+            self.learn(&answer, false);
+        }
         let brokers: Vec<i32> = self.metadata().brokers.keys().copied().collect();
-        let waits = brokers
-            .into_iter()
-            .map(|broker| self.await_topic(broker, name));
+        let waits = brokers.into_iter().map(async |broker| {
+            tokio::select! {
+                () = self.await_topic(broker, name) => {}
+                // It is dead, or cut off from those who could tell it.
+                () = self.missed(broker) => {}
+            }
+        });
         // What is late will be known later: the topic is created all the same.
         let _ = tokio::time::timeout(CREATION_WAIT, join_all(waits)).await;
     }
@@ -595,6 +589,10 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+pub(crate) fn brokers_only() -> MetadataRequest {
+    MetadataRequest::default().with_topics(Some(Vec::new()))
+}
+
 fn requested_topic(name: &TopicName) -> MetadataRequestTopic {
     MetadataRequestTopic::default().with_name(Some(wire_name(name)))
 }
@@ -650,8 +648,11 @@ fn describe_partition(answered: &MetadataResponsePartition) -> PartitionDescript
     let ids = |brokers: &[highwater_protocol::messages::BrokerId]| {
         brokers.iter().map(|broker| broker.0).collect()
     };
+    // Highwater names leaders that it does not reach, for clients that would else ask no other broker.
+    // This one asks all in turn.
+    let is_guess = answered.offline_replicas.contains(&answered.leader_id);
     PartitionDescription {
-        leader: Some(answered.leader_id.0).filter(|id| *id >= 0),
+        leader: Some(answered.leader_id.0).filter(|id| *id >= 0 && !is_guess),
         leader_epoch: answered.leader_epoch,
         replicas: ids(&answered.replica_nodes),
         in_sync_replicas: ids(&answered.isr_nodes),

@@ -9,6 +9,7 @@
 //! again, and say in typed errors what happened: see [`ProduceError`] for what is known about a
 //! record that was not acknowledged.
 
+mod absence;
 mod admin;
 pub mod blocking;
 mod client;

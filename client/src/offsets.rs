@@ -8,7 +8,7 @@ use highwater_protocol::messages::{ListOffsetsPartitionResponse, ListOffsetsResp
 use highwater_protocol::{ApiKey, ErrorCode};
 use highwater_record::{Offset, TopicPartition};
 
-use crate::cluster::{Cluster, Lane, wire_name};
+use crate::cluster::{Cluster, wire_name};
 use crate::error::CallError;
 
 /// Kafka's timestamp for the end of a partition.
@@ -115,12 +115,8 @@ async fn ask_leader(
     leader: i32,
     queries: &[&OffsetQuery],
 ) -> Vec<Result<Option<Offset>, CallError>> {
-    let connection = match cluster.connection(leader, Lane::Control).await {
-        Ok(connection) => connection,
-        Err(error) => return vec![Err(error.into()); queries.len()],
-    };
-    let answer = match connection.call(&request(queries)).await {
-        Ok(answer) => answer,
+    let (connection, answer) = match cluster.call_broker(leader, &request(queries)).await {
+        Ok(answered) => answered,
         Err(error) => return vec![Err(error); queries.len()],
     };
     queries

@@ -9,7 +9,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ApiKey, ErrorCode};
 use highwater_record::{Offset, TopicPartition};
 
-use crate::cluster::{Cluster, Lane, wire_name};
+use crate::cluster::{Cluster, wire_name};
 use crate::error::CallError;
 use crate::offsets::no_leader;
 
@@ -81,12 +81,8 @@ async fn ask_leader(
     leader: i32,
     partitions: &[&TopicPartition],
 ) -> Vec<Result<QuorumDescription, CallError>> {
-    let connection = match cluster.connection(leader, Lane::Control).await {
-        Ok(connection) => connection,
-        Err(error) => return vec![Err(error.into()); partitions.len()],
-    };
-    let answer = match connection.call(&request(partitions)).await {
-        Ok(answer) => answer,
+    let (connection, answer) = match cluster.call_broker(leader, &request(partitions)).await {
+        Ok(answered) => answered,
         Err(error) => return vec![Err(error); partitions.len()],
     };
     let refused = |error| connection.refused(ApiKey::DescribeQuorum, error);

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use highwater_client::{
-    Client, ConsumeError, MetadataError, Offset, Record, StartAt, TopicName, TopicPartition,
+    Client, ConsumeError, MetadataError, NewTopic, Offset, Record, StartAt, TopicName,
+    TopicPartition,
 };
 
 use crate::support::Cluster;
@@ -270,6 +271,44 @@ async fn a_silent_broker_holds_up_nobody() {
             delivery.await.unwrap();
         }
     }
+}
+
+/// The connection to it stands, and it was both the controller and the leader.
+#[tokio::test(start_paused = true)]
+async fn a_dead_broker_is_waited_for_until_the_others_miss_it() {
+    const MISSED_AFTER: Duration = Duration::from_millis(1_500);
+    let cluster = Cluster::start_in_memory(3, &[("t", 1)]);
+    let client = connect_in_memory(&cluster).await;
+    let admin = client.admin();
+    let end = async || admin.offset(&partition(0), StartAt::Latest).await;
+    end().await.unwrap();
+    cluster.hang(0, 1);
+    let begun = tokio::time::Instant::now();
+    let new = NewTopic::new(&TopicName::new("new").unwrap());
+    let (first, created, ()) = tokio::join!(end(), admin.create_topic(new), async {
+        tokio::time::sleep(MISSED_AFTER).await;
+        cluster.miss(Some(0));
+    });
+    first.unwrap_err();
+    created.unwrap();
+    assert_eq!(end().await.unwrap(), Offset(0));
+    assert!((MISSED_AFTER..2 * MISSED_AFTER).contains(&begun.elapsed()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_topic_waits_for_a_broker_that_has_just_registered_but_not_for_a_dead_one() {
+    let cluster = Cluster::start_in_memory(3, &[]);
+    cluster.miss(Some(2));
+    let client = connect_in_memory(&cluster).await;
+    cluster.miss(None);
+    cluster.hang(2, 1);
+    let new = NewTopic::new(&topic());
+    let creating = tokio::spawn(async move { client.admin().create_topic(new).await });
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(!creating.is_finished());
+    cluster.miss(Some(2));
+    let created = tokio::time::timeout(Duration::from_secs(1), creating).await;
+    created.unwrap().unwrap().unwrap();
 }
 
 /// A consumer that has no connection to a leader yet does not wait for one that was deposed.

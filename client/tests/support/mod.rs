@@ -59,6 +59,8 @@ struct State {
     batch_bytes_max: usize,
     /// Takes requests and never answers.
     hung: Option<usize>,
+    /// The broker that metadata leave out.
+    missed: Option<i32>,
     /// The broker that has closed its connections. Who dials it since is not answered.
     gone: watch::Sender<Option<usize>>,
     /// How often nobody has heard of any topic yet that is asked for.
@@ -187,6 +189,7 @@ impl Cluster {
             rng: fastrand::Rng::with_seed(seed),
             batch_bytes_max: usize::MAX,
             hung: None,
+            missed: None,
             gone: watch::Sender::new(None),
             unheard: 0,
             acks: None,
@@ -299,6 +302,11 @@ impl Cluster {
         let mut state = self.state.lock().unwrap();
         state.hung = Some(broker);
         state.succeed(broker, successor);
+    }
+
+    /// Metadata leave a broker out: it is dead, or has not registered yet.
+    pub(crate) fn miss(&self, broker: Option<i32>) {
+        self.state.lock().unwrap().missed = broker;
     }
 
     /// Lets a broker hand over what it leads, and then go.
@@ -520,9 +528,19 @@ impl State {
             Request::Produce(request) => return self.produce(broker, &request),
             Request::Fetch(request) => return self.fetch(broker, &request),
             Request::ListOffsets(request) => self.list_offsets(broker, &request).into(),
+            Request::CreateTopics(request) => self.create_topics(&request).into(),
             other => panic!("the tests ask for no {:?}", other.key()),
         };
         Reaction::Answer(response)
+    }
+
+    fn create_topics(&mut self, request: &CreateTopicsRequest) -> CreateTopicsResponse {
+        let created = request.topics.iter().map(|topic| {
+            self.topics
+                .insert(topic.name.to_string(), vec![Log::default()]);
+            CreatableTopicResult::default().with_name(topic.name.clone())
+        });
+        CreateTopicsResponse::default().with_topics(created.collect())
     }
 
     /// Whoever is asked for a topic that is not there makes it, and leads it.
@@ -548,6 +566,7 @@ impl State {
                 .with_host(StrBytes::from_static_str("127.0.0.1"))
                 .with_port(*port)
         });
+        let brokers = brokers.filter(|it| Some(it.node_id.0) != self.missed);
         let names: Vec<String> = match &request.topics {
             Some(topics) => topics
                 .iter()

@@ -227,6 +227,7 @@ impl Plan {
             0 if net => Duration::from_secs(1),
             _ => Duration::ZERO,
         };
+        let has_small_window = stream(seed, "window").u8(..4) == 0;
         let mut plan = Plan {
             seed,
             profile,
@@ -242,9 +243,9 @@ impl Plan {
                 0 if value_bytes_max > 1_000 => 192 << 10,
                 _ => 64 << 10,
             },
-            peer_window_bytes: match stream(seed, "window").u8(..4) {
-                0 => count(value_bytes_max) * batch_records_max,
-                _ => 16 << 20,
+            peer_window_bytes: match has_small_window {
+                true => count(value_bytes_max) * batch_records_max,
+                false => 16 << 20,
             },
             backlog_bytes: match stream(seed, "backlog").u8(..3) {
                 0 => value_bytes_max,
@@ -264,8 +265,8 @@ impl Plan {
             pause_max: pause_max(seed, batch_records_max),
             turbulence: Duration::from_secs(60),
             acked_min: 1_000,
-            // Who catches up gets one window for each such delay, and windows may be small.
-            patience: Duration::from_secs(60) + bulk_delay * 1_200,
+            // Who catches up gets one window for each such delay.
+            patience: Duration::from_secs(60) + bulk_delay * 1_200 * u32::from(has_small_window),
             loss,
             duplication,
             reordering,

@@ -8,7 +8,7 @@ use highwater_log::Incarnation;
 use highwater_record::{Buffer, LeaderEpoch};
 
 use crate::ops::{GroupCommand, GroupId, Op, OpId, OpResult};
-use crate::service::ServiceAddress;
+use crate::service::{Reach, ServiceAddress};
 
 /// The time of a turn. Nothing in the engine asks a clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -217,12 +217,14 @@ pub enum ShardMessage {
     },
     /// Who leads a group, for metadata.
     Leader(LeaderHint),
-    /// A peer has become reachable, or is no longer, for the services of the other shards.
-    Reachable {
+    /// A peer has fallen silent, or is heard again, for the services of the other shards.
+    Reach {
         /// The peer.
         node: NodeId,
-        /// Whether it is.
-        reachable: bool,
+        /// In which life of its link.
+        session: Session,
+        /// How it stands.
+        reach: Reach,
     },
     /// A message for the service there.
     Service {

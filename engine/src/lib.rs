@@ -44,6 +44,8 @@ pub use producer_state::{
     PRODUCERS_PER_PARTITION_KEPT, PRODUCERS_PER_SHARD_MAX, ProducerCount, ProducerError,
     ProducerFacts, ProducerSnapshotError, ProducerStates, RememberedBatch, Verdict,
 };
-pub use service::{NoService, SERVICE_MESSAGE_BYTES_MAX, Service, ServiceAddress, ServiceOutput};
+pub use service::{
+    NoService, Reach, SERVICE_MESSAGE_BYTES_MAX, Service, ServiceAddress, ServiceOutput,
+};
 pub use shard::{OpenShardError, Shard, ShardConfig, Timing};
 pub use wall_clock::{WALL_CLOCK_DOUBT_MAX, WALL_CLOCK_ERROR_MAX};

@@ -31,8 +31,8 @@ pub trait Service {
     /// not. Older epochs than those already told are possible; the highest wins.
     fn handle_leader(&mut self, now: Now, hint: LeaderHint);
 
-    /// A peer has become reachable, or is no longer. Nodes not told of yet are not.
-    fn handle_peer(&mut self, now: Now, node: NodeId, reachable: bool);
+    /// How a peer stands has changed. Nodes not told of yet are [`Reach::Lost`].
+    fn handle_peer(&mut self, now: Now, node: NodeId, reach: Reach);
 
     /// The service of another shard, of this or of another node, says something. Messages are
     /// delivered once or never, in the order they were sent as long as the link lives; what was
@@ -70,6 +70,18 @@ pub trait Service {
 
     /// The next thing to do for a client.
     fn poll_output(&mut self) -> Option<ServiceOutput>;
+}
+
+/// How a peer stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// It is linked, and speaks.
+    Heard,
+    /// It is linked, but nothing has come for the longest election timeout. What it was sent may
+    /// still arrive, and be answered.
+    Silent,
+    /// It is not linked.
+    Lost,
 }
 
 /// The largest message between services, in bytes: the state of the controller is the largest
@@ -137,7 +149,7 @@ impl Service for NoService {
 
     fn handle_leader(&mut self, _now: Now, _hint: LeaderHint) {}
 
-    fn handle_peer(&mut self, _now: Now, _node: NodeId, _reachable: bool) {}
+    fn handle_peer(&mut self, _now: Now, _node: NodeId, _reach: Reach) {}
 
     fn handle_message(
         &mut self,

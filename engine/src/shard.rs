@@ -17,6 +17,7 @@ mod groups;
 mod kept;
 mod links;
 mod peers;
+mod pulse;
 mod route;
 mod standing;
 mod timeouts;

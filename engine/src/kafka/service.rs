@@ -25,7 +25,7 @@ use super::quorum::Quorums;
 use super::refusals::Refusals;
 use crate::io::{ConnId, LeaderHint, Now};
 use crate::ops::{GroupId, OpId, OpQueue, OpResult};
-use crate::service::{Service, ServiceAddress, ServiceOutput};
+use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 
 /// Who knows the cluster's topics and nodes, and answers the requests about them.
 ///
@@ -35,7 +35,7 @@ pub trait Cluster: Directory {
     /// See [`Service::handle_start`].
     fn handle_start(&mut self, now: Now, ops: &mut OpQueue);
 
-    /// A request about the cluster. It is answered by [`ClusterOutput::Answer`],
+    /// A request about the cluster. It is answered by a [`ClusterOutput`],
     /// exactly once, within a time that the request or a bound of its own sets.
     fn handle_request(
         &mut self,
@@ -59,7 +59,7 @@ pub trait Cluster: Directory {
     fn handle_leader(&mut self, now: Now, hint: LeaderHint);
 
     /// See [`Service::handle_peer`].
-    fn handle_peer(&mut self, now: Now, node: NodeId, reachable: bool);
+    fn handle_peer(&mut self, now: Now, node: NodeId, reach: Reach);
 
     /// See [`Service::handle_message`].
     fn handle_message(
@@ -95,6 +95,9 @@ pub trait Cluster: Directory {
 pub enum ClusterOutput {
     /// A request is answered.
     Answer(RequestId, Response),
+    /// The same, and its connection is closed behind the answer: nothing else makes every client
+    /// ask another node.
+    Dismiss(RequestId, Response),
     /// See [`ServiceOutput::Message`].
     Message {
         /// Whom.
@@ -411,6 +414,12 @@ impl<C: Cluster> KafkaService<C> {
         while let Some(output) = self.cluster.poll_output() {
             match output {
                 ClusterOutput::Answer(id, response) => self.finish(id, Some(&response), ops),
+                ClusterOutput::Dismiss(id, response) => {
+                    if let Some(running) = self.running.get(&id) {
+                        self.close(running.conn);
+                    }
+                    self.finish(id, Some(&response), ops);
+                }
                 ClusterOutput::Message { to, message } => {
                     let output = ServiceOutput::Message { to, message };
                     self.outputs.push_back(output);
@@ -491,8 +500,8 @@ impl<C: Cluster> Service for KafkaService<C> {
         self.cluster.handle_leader(now, hint);
     }
 
-    fn handle_peer(&mut self, now: Now, node: NodeId, reachable: bool) {
-        self.cluster.handle_peer(now, node, reachable);
+    fn handle_peer(&mut self, now: Now, node: NodeId, reach: Reach) {
+        self.cluster.handle_peer(now, node, reach);
     }
 
     fn handle_message(

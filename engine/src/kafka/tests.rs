@@ -21,7 +21,7 @@ use crate::io::{ConnId, LeaderHint, Now};
 use crate::ops::{
     Asked, Fetched, GroupId, Op, OpError, OpId, OpQueue, OpResult, Outcome, ReadFrom,
 };
-use crate::service::{Service, ServiceAddress, ServiceOutput};
+use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 
 mod limits;
 
@@ -75,7 +75,7 @@ impl Cluster for Topics {
         ))
     }
     fn handle_leader(&mut self, _: Now, _: LeaderHint) {}
-    fn handle_peer(&mut self, _: Now, _: NodeId, _: bool) {}
+    fn handle_peer(&mut self, _: Now, _: NodeId, _: Reach) {}
     fn handle_message(&mut self, _: Now, _: ServiceAddress, _: Buffer, _: &mut OpQueue) {}
     fn handle_restored(&mut self, _: Now, _: GroupId, _: LogIndex, _: Buffer, _: &mut OpQueue) {}
     fn snapshot(&self, _: GroupId) -> Option<(LogIndex, Vec<u8>)> {

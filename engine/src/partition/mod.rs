@@ -229,13 +229,13 @@ impl Partition {
         &mut self.producers
     }
 
-    /// Who leads, as far as this replica, which leads, knows.
-    pub(crate) fn leader_hint(&self) -> LeaderHint {
-        LeaderHint {
+    /// Who leads, as far as this replica knows.
+    pub(crate) fn leader_hint(&self) -> Option<LeaderHint> {
+        Some(LeaderHint {
             group: self.group,
             epoch: positions::epoch(self.raft.term()),
-            leader: self.raft.node(),
-        }
+            leader: self.raft.leader()?,
+        })
     }
 
     /// What can be changed is changed.

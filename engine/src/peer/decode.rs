@@ -10,8 +10,8 @@ use highwater_log::{
 use highwater_record::{BatchHeader, Buffer, LeaderEpoch, Offset, crc32c};
 
 use super::wire::{
-    FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, Reader, TOO_LONG, TOO_SHORT, VERSION, outcome, tag,
-    width,
+    FLAG_HAS_PULSE, FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, Reader, TOO_LONG, TOO_SHORT, VERSION,
+    outcome, tag, width,
 };
 use super::{
     BeatAnswers, BeatRepeat, Beats, FRAME_HEADER_BYTES_MAX, FrameError, RepeatAnswer, Route,
@@ -29,6 +29,8 @@ pub struct Frame {
     /// Whether the sender knows beats that are [kept](super::Beats::is_kept), and what repeats
     /// them.
     pub knows_repeats: bool,
+    /// Whether the sender sends a frame at every beat, so that its silence means something.
+    pub has_pulse: bool,
     /// What it says, in order.
     pub sections: Vec<Section>,
 }
@@ -72,6 +74,7 @@ pub fn decode(bytes: &Buffer, route: &Route) -> Result<Frame, FrameError> {
     Ok(Frame {
         from_shard,
         knows_repeats: flags & FLAG_KNOWS_REPEATS != 0,
+        has_pulse: flags & FLAG_HAS_PULSE != 0,
         sections,
     })
 }

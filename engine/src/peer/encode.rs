@@ -4,7 +4,9 @@ use highwater_consensus::{AppendOutcome, BeatException, EntryId, Message, Term};
 use highwater_log::{Base, Entry, EntryKind, Position};
 use highwater_record::{Buffer, crc32c};
 
-use super::wire::{FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, Put, VERSION, outcome, tag, width};
+use super::wire::{
+    FLAG_HAS_PULSE, FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, Put, VERSION, outcome, tag, width,
+};
 use super::{
     BeatAnswers, BeatRepeat, Beats, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES_MAX, RepeatAnswer,
     Route, SECTIONS_MAX, Section,
@@ -125,7 +127,7 @@ impl FrameBuilder {
         front.put_u32(0);
         front.put(&MAGIC);
         front.put_u16(VERSION);
-        front.put_u16(FLAG_KNOWS_REPEATS);
+        front.put_u16(FLAG_KNOWS_REPEATS | FLAG_HAS_PULSE);
         front.put_len(headers.len());
         front.put(&route.cluster.0);
         front.put_u32(route.from.0);

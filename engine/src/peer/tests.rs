@@ -280,7 +280,7 @@ fn the_bytes_are_those_of_the_format() {
     });
     let frame = frame_of(&[vote]);
     let mut expected = b"HWPF".to_vec();
-    expected.extend_from_slice(&[1, 0, 1, 0]);
+    expected.extend_from_slice(&[1, 0, 3, 0]);
     expected.extend_from_slice(&[96 + 26, 0, 0, 0]);
     expected.extend_from_slice(&[1; 16]);
     expected.extend_from_slice(&[2, 0, 0, 0, 3, 0, 0, 0]);
@@ -321,7 +321,8 @@ fn who_does_not_say_that_it_knows_repeated_beats_is_taken_not_to() {
     let mut frame = frame_of(&[]);
     frame[10] = 0;
     reseal(&mut frame);
-    assert!(!read(frame).unwrap().knows_repeats);
+    let frame = read(frame).unwrap();
+    assert!(!frame.knows_repeats && !frame.has_pulse);
 }
 
 #[test]

@@ -9,6 +9,8 @@ pub(super) const VERSION: u16 = 1;
 /// In the flags of the header: the sender knows beats that are repeated by number
 /// ([`tag::KEPT_BEATS`] and on). Who does not takes no notice of flags.
 pub(super) const FLAG_KNOWS_REPEATS: u16 = 1;
+/// In the same flags: the sender sends a frame at every beat, though it may have nothing to say.
+pub(super) const FLAG_HAS_PULSE: u16 = 2;
 /// Bytes before the first section.
 pub(super) const HEADER_BYTES: usize = 96;
 

@@ -58,6 +58,9 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 self.send_rows(to, groups, RoundKind::Kept);
             }
             self.repeat_parts(to);
+            if let Some(reach) = self.links.pulse(to) {
+                self.tell_reach(now, to, reach);
+            }
         }
     }
 

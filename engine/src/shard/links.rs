@@ -6,10 +6,12 @@ use std::time::Duration;
 use highwater_consensus::{BeatRound, BeatRow, Lane, NodeId, Session, Term};
 use highwater_log::Incarnation;
 
-use super::config::ShardConfig;
+use super::config::{ShardConfig, Timing};
+use super::pulse::Pulse;
 use super::standing::{PartId, Standing};
 use crate::ops::GroupId;
 use crate::peer::{FrameBuilder, Route, Section};
+use crate::service::Reach;
 
 /// How many rounds of regular beats to a peer may be unanswered before the oldest is forgotten.
 const ROUNDS_MAX: usize = 64;
@@ -31,6 +33,8 @@ pub(super) struct Link {
     /// The same of rounds for reads.
     rounds_for_reads: VecDeque<Round>,
     standing: Standing,
+    pulse: Pulse,
+    /// Those by which a frame goes at the end of this turn.
     lanes: BTreeMap<Lane, LaneOut>,
 }
 
@@ -68,7 +72,7 @@ struct LaneOut {
 pub(super) struct Links {
     me: Route,
     shard: u16,
-    heartbeat_interval: Duration,
+    timing: Timing,
     next_round: BeatRound,
     by_node: BTreeMap<NodeId, Link>,
 }
@@ -93,7 +97,7 @@ impl Links {
                 session: Session(0),
             },
             shard: config.shard.0,
-            heartbeat_interval: config.timing.heartbeat_interval,
+            timing: config.timing,
             next_round: BeatRound::default(),
             by_node: BTreeMap::new(),
         }
@@ -107,7 +111,7 @@ impl Links {
         session: Session,
         incarnation: Incarnation,
     ) {
-        let slice = self.heartbeat_interval / 8 * (node.0 % 8);
+        let slice = self.timing.heartbeat_interval / 8 * (node.0 % 8);
         let link = Link {
             session,
             incarnation,
@@ -115,6 +119,7 @@ impl Links {
             rounds: VecDeque::new(),
             rounds_for_reads: VecDeque::new(),
             standing: Standing::default(),
+            pulse: Pulse::new(&self.timing),
             lanes: BTreeMap::new(),
         };
         self.by_node.insert(node, link);
@@ -183,9 +188,7 @@ impl Links {
                 ..self.me
             };
             for (lane, mut out) in std::mem::take(&mut link.lanes) {
-                if !out.builder.is_empty() {
-                    out.full.push(out.builder.finish(&route, self.shard));
-                }
+                out.full.push(out.builder.finish(&route, self.shard));
                 frames.extend(out.full.into_iter().map(|chunks| FrameOut {
                     to,
                     session: link.session,
@@ -199,11 +202,23 @@ impl Links {
 
     /// The first peer whose beats are due; they are due again an interval later.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<NodeId> {
-        let interval = self.heartbeat_interval;
+        let interval = self.timing.heartbeat_interval;
         let mut links = self.by_node.iter_mut();
         let (&node, link) = links.find(|(_, link)| link.beat_due <= now)?;
         link.beat_due = now + interval;
         Some(node)
+    }
+
+    /// Beats are due: the first shard sends a frame in any case. See [`Pulse::beat`].
+    pub(super) fn pulse(&mut self, to: NodeId) -> Option<Reach> {
+        let link = self.by_node.get_mut(&to).filter(|_| self.shard == 0)?;
+        link.lanes.entry(Lane::Control).or_default();
+        link.pulse.beat()
+    }
+
+    /// See [`Pulse::hear`].
+    pub(super) fn hear(&mut self, from: NodeId, has_pulse: bool) -> Option<Reach> {
+        self.by_node.get_mut(&from)?.pulse.hear(has_pulse)
     }
 
     /// When the next beats are due.
@@ -300,7 +315,6 @@ mod tests {
 
     use super::*;
     use crate::io::ShardId;
-    use crate::shard::Timing;
 
     #[test]
     fn however_many_rounds_leave_for_reads_the_regular_ones_are_remembered() {

@@ -12,7 +12,7 @@ use crate::io::{LeaderHint, Now, Output, ShardId, ShardMessage};
 use crate::ops::GroupId;
 use crate::partition::PeerSend;
 use crate::peer::{self, Beats, Section};
-use crate::service::{Service, ServiceAddress};
+use crate::service::{Reach, Service, ServiceAddress};
 
 impl<S: Storage, V: Service> Shard<S, V> {
     pub(super) fn peer_up(
@@ -32,10 +32,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
             partition.handle_peer_up(now, node, session);
             self.dirty.insert(group);
         }
-        self.service.handle_peer(now, node, true);
+        self.service.handle_peer(now, node, Reach::Heard);
         let here = self.groups().map(|group| &self.partitions[&group]);
-        let led = here.filter(|partition| partition.is_leader());
-        let hints: Vec<LeaderHint> = led.map(|partition| partition.leader_hint()).collect();
+        // Also what others lead: it may have no link to those.
+        let known = here.filter_map(|partition| partition.leader_hint());
+        let hints: Vec<LeaderHint> = known.filter(|hint| hint.leader != node).collect();
         if !hints.is_empty() {
             self.links
                 .push(node, session, Lane::Control, &Section::Leaders(hints));
@@ -54,7 +55,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             partition.handle_peer_down(now, node, session);
             self.dirty.insert(group);
         }
-        self.service.handle_peer(now, node, false);
+        self.service.handle_peer(now, node, Reach::Lost);
     }
 
     /// A session ends, and with it what stood in it. Before that each replica is told when it was
@@ -84,6 +85,9 @@ impl<S: Storage, V: Service> Shard<S, V> {
             }
         };
         self.note_knowledge(from, session, frame.knows_repeats);
+        if let Some(reach) = self.links.hear(from, frame.has_pulse) {
+            self.tell_reach(now, from, reach);
+        }
         let mut elsewhere: BTreeMap<ShardId, Vec<Section>> = BTreeMap::new();
         for section in frame.sections {
             for (shard, part) in self.split(section) {
@@ -101,6 +105,26 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 session,
                 knows_repeats: frame.knows_repeats,
                 sections,
+            };
+            self.outputs.push_back(Output::ToShard { to, message });
+        }
+    }
+
+    /// A peer's [pulse](super::pulse) has ceased, or is back: the services of all shards are told.
+    pub(super) fn tell_reach(&mut self, now: Now, node: NodeId, reach: Reach) {
+        let Some(session) = self.links.session(node) else {
+            return;
+        };
+        match reach {
+            Reach::Heard => tracing::info!(peer = node.0, "peer is heard again"),
+            Reach::Silent | Reach::Lost => tracing::warn!(peer = node.0, "peer is silent"),
+        }
+        self.service.handle_peer(now, node, reach);
+        for to in (1..self.config.shards).map(ShardId) {
+            let message = ShardMessage::Reach {
+                node,
+                session,
+                reach,
             };
             self.outputs.push_back(Output::ToShard { to, message });
         }

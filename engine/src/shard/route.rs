@@ -135,8 +135,15 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 }
             }
             ShardMessage::Leader(hint) => self.service.handle_leader(now, hint),
-            ShardMessage::Reachable { node, reachable } => {
-                self.service.handle_peer(now, node, reachable);
+            ShardMessage::Reach {
+                node,
+                session,
+                reach,
+            } => {
+                // News of links come here by a way of their own, and may have overtaken this.
+                if self.links.session(node) == Some(session) {
+                    self.service.handle_peer(now, node, reach);
+                }
             }
             ShardMessage::Service { from, message } => {
                 self.service

@@ -13,6 +13,7 @@ use highwater_record::{self as record, Buffer};
 use super::admin::{auto_created, auto_creation};
 use super::view::View;
 use crate::controller::{PartitionPlace, Topic, TopicId};
+use crate::ops::CONTROLLER;
 
 /// How many topics one request brings into being at most.
 const AUTO_CREATED_MAX: usize = 100;
@@ -38,6 +39,8 @@ pub(super) struct MetadataJob {
     topics: Option<Vec<MetadataRequestTopic>>,
     /// Missing topics are to be made, and have not been asked for yet.
     may_create: bool,
+    /// More were missing than one request makes. The client is to ask for the rest again.
+    has_more: bool,
     /// Topics that were asked for, with what became of them: until it is known, they may be on
     /// their way.
     creating: BTreeMap<StrBytes, ErrorCode>,
@@ -54,6 +57,7 @@ impl MetadataJob {
             topics,
             may_create: view.config.auto_create
                 && (version < ALLOW_VERSION_MIN || request.allow_auto_topic_creation),
+            has_more: false,
             creating: BTreeMap::new(),
         }
     }
@@ -82,22 +86,22 @@ impl MetadataJob {
     /// The question that asks for the topics that are not there, if there are such.
     fn create_missing(&mut self, view: &View) -> Option<Buffer> {
         let named = self.topics.iter().flatten();
-        let missing = named
+        let mut missing = named
             .filter_map(|topic| topic.name.as_ref())
             .filter(|name| view.state.topic(name).is_none())
-            .filter(|name| record::TopicName::new(name).is_ok())
-            .take(AUTO_CREATED_MAX);
-        for name in missing {
+            .filter(|name| record::TopicName::new(name).is_ok());
+        for name in missing.by_ref().take(AUTO_CREATED_MAX) {
             self.creating
                 .insert(name.0.clone(), ErrorCode::LeaderNotAvailable);
         }
+        self.has_more = missing.next().is_some();
         let names: Vec<StrBytes> = self.creating.keys().cloned().collect();
         (!names.is_empty()).then(|| auto_creation(&names))
     }
 
     /// What is known now.
     pub(super) fn reply(&self, view: &View) -> Response {
-        let topics = match &self.topics {
+        let topics: Vec<_> = match &self.topics {
             None => view
                 .state
                 .topics()
@@ -114,10 +118,13 @@ impl MetadataJob {
                     .collect()
             }
         };
+        let controller = controller(view);
+        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        let leaders = partitions.map(|it| it.leader_id).chain([controller]);
         MetadataResponse::default()
-            .with_brokers(brokers(view))
+            .with_brokers(brokers(view, |id| leaders.clone().any(|it| it == id)))
             .with_cluster_id(Some(StrBytes::from_string(view.config.cluster_id.clone())))
-            .with_controller_id(broker_id(view.controller()))
+            .with_controller_id(controller)
             .with_topics(topics)
             .into()
     }
@@ -144,15 +151,21 @@ impl MetadataJob {
             None => match self.creating.get(&name.0) {
                 Some(ErrorCode::None) => failed(ErrorCode::LeaderNotAvailable),
                 Some(code) => failed(*code),
-                None if view.is_current() => failed(ErrorCode::UnknownTopicOrPartition),
+                None if view.is_current() && !self.has_more => {
+                    failed(ErrorCode::UnknownTopicOrPartition)
+                }
                 None => failed(ErrorCode::LeaderNotAvailable),
             },
         }
     }
 }
 
-fn brokers(view: &View) -> Vec<MetadataResponseBroker> {
-    let nodes = view.live_nodes().map(|node| {
+fn brokers(view: &View, leads: impl Fn(BrokerId) -> bool) -> Vec<MetadataResponseBroker> {
+    let is_cut_off = view.is_cut_off();
+    let all = view.state.nodes();
+    let named = all
+        .filter(|it| is_cut_off || view.is_reachable(it.node) || leads(broker_id(Some(it.node))));
+    let nodes = named.map(|node| {
         let listener = &node.listeners[0];
         MetadataResponseBroker::default()
             .with_node_id(broker_id(Some(node.node)))
@@ -160,6 +173,12 @@ fn brokers(view: &View) -> Vec<MetadataResponseBroker> {
             .with_port(i32::from(listener.port))
     });
     nodes.collect()
+}
+
+fn controller(view: &View) -> BrokerId {
+    // Every node forwards to it.
+    let all: Vec<_> = view.state.nodes().map(|it| it.node).collect();
+    broker_id(view.referral(CONTROLLER, &all).or(view.controller()))
 }
 
 /// A node as Kafka's messages name it; -1 for nobody.
@@ -190,7 +209,8 @@ fn describe_partition(
             .map(|node| broker_id(Some(node)))
             .collect()
     };
-    let leader = view.leader(place);
+    let referral = view.referral(place.group, &place.replicas);
+    let leader = referral.or_else(|| view.leader(place));
     let code = match leader {
         Some(_) => ErrorCode::None,
         None => ErrorCode::LeaderNotAvailable,

@@ -38,7 +38,7 @@ use super::service::{Cluster, ClusterOutput};
 use crate::controller::{Change, Controller};
 use crate::io::{LeaderHint, Now, ShardId};
 use crate::ops::{CONTROLLER, GroupCommand, GroupId, OpId, OpQueue, OpResult};
-use crate::service::ServiceAddress;
+use crate::service::{Reach, ServiceAddress};
 
 /// How long a registration or a block of producer ids is waited for before it is asked for anew.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
@@ -268,7 +268,11 @@ impl Desk {
                 admin.refuse_all(ErrorCode::RequestTimedOut, message)
             }
         };
-        self.answer(id, response);
+        // Other nodes may reach the controller.
+        match matches!(task, Task::ProducerId) || !self.view.is_current() {
+            true => self.outputs.push_back(ClusterOutput::Dismiss(id, response)),
+            false => self.answer(id, response),
+        }
     }
 
     // The controller.
@@ -512,9 +516,9 @@ impl Cluster for Desk {
         self.view.handle_leader(hint);
     }
 
-    fn handle_peer(&mut self, now: Now, node: NodeId, reachable: bool) {
-        self.view.handle_peer(node, reachable);
-        if !reachable {
+    fn handle_peer(&mut self, now: Now, node: NodeId, reach: Reach) {
+        self.view.handle_peer(node, reach == Reach::Heard);
+        if reach == Reach::Lost {
             self.asks.handle_unreachable(now.monotonic, node);
         }
     }

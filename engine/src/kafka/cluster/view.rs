@@ -1,5 +1,9 @@
 //! The cluster as a shard sees it: what the controller has decided, who leads what, and who can
 //! be reached.
+//!
+//! A node cannot tell whether one that it does not reach is down, or goes on without it. Clients forget the
+//! brokers that metadata leave out, and dial none but leaders: told only of what this node reaches, they
+//! would stay with it for as long as the network is cut. So it [refers](View::referral) them to the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,11 +86,33 @@ impl View {
         node == self.config.registration.node || self.reachable.contains(&node)
     }
 
-    /// The nodes that clients may turn to.
+    /// The nodes that are reached, this one among them.
     pub(super) fn live_nodes(&self) -> impl Iterator<Item = &NodeRegistration> {
         self.state
             .nodes()
             .filter(|node| self.is_reachable(node.node))
+    }
+
+    /// Whether this node reaches no majority of all.
+    pub(super) fn is_cut_off(&self) -> bool {
+        2 * self.live_nodes().count() <= self.state.nodes().count()
+    }
+
+    /// A node that is not reached and is named as a group's leader all the same. If the guess is wrong,
+    /// that node knows better.
+    pub(super) fn referral(&self, group: GroupId, replicas: &[NodeId]) -> Option<NodeId> {
+        let is_beyond = |node: &NodeId| !self.is_reachable(*node);
+        let last = self
+            .leaders
+            .get(&group)
+            .map(|it| it.leader)
+            .filter(is_beyond);
+        let mut beyond = replicas.iter().copied().filter(is_beyond);
+        if 2 * beyond.clone().count() < replicas.len() {
+            // If it is down, a quorum that is reached is about to elect another.
+            return last;
+        }
+        last.or(beyond.next()).filter(|_| self.is_cut_off())
     }
 
     /// Who leads the controller's group, if that is known and reachable.

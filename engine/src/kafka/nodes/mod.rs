@@ -52,6 +52,8 @@ pub(super) struct Nodes {
     /// What clients were sent, whole frames.
     received: BTreeMap<Client, VecDeque<Bytes>>,
     closed: Vec<Client>,
+    /// Frames between these nodes are lost.
+    cut: Vec<[u32; 2]>,
 }
 
 /// A connection to a shard of a node.
@@ -88,6 +90,7 @@ impl Nodes {
             correlation: 0,
             received: BTreeMap::new(),
             closed: Vec::new(),
+            cut: Vec::new(),
         };
         for id in 1..=shape.nodes {
             nodes.start(NodeId(id));
@@ -275,8 +278,13 @@ impl Nodes {
         }
     }
 
+    fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
+        self.cut.contains(&[one.0, other.0]) || self.cut.contains(&[other.0, one.0])
+    }
+
     fn deliver(&mut self, node: NodeId, shard: ShardId, output: Output) {
         match output {
+            Output::PeerFrame { to, .. } if self.is_cut(node, to) => {}
             Output::PeerFrame {
                 to,
                 session,
@@ -356,9 +364,10 @@ impl Nodes {
     /// Waits for the answer to the request that was sent last.
     pub(super) fn answer<C: Call>(&mut self, client: Client, version: i16) -> C::Answer {
         let has_answer = |nodes: &Nodes| {
-            assert!(!nodes.is_closed(client), "closed instead of answered");
             let received = nodes.received.get(&client);
-            received.is_some_and(|frames| !frames.is_empty())
+            let has_come = received.is_some_and(|frames| !frames.is_empty());
+            assert!(has_come || !nodes.is_closed(client), "closed, not answered");
+            has_come
         };
         self.run_until("an answer", has_answer);
         let frames = self.received.get_mut(&client).unwrap();

@@ -17,6 +17,7 @@ use highwater_record::{Compression, ProducerStamp, RecordBatchBuilder, SplitBatc
 use super::*;
 
 mod producers;
+mod silence;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -449,6 +450,18 @@ fn three_nodes_create_from_anywhere_and_go_on_without_the_leader() {
 }
 
 #[test]
+fn topics_that_are_too_many_to_be_made_at_once_are_not_called_unknown() {
+    let mut nodes = Nodes::single();
+    let client = nodes.connect(1, 0);
+    let names: Vec<String> = (0..101).map(|it| format!("t{it}")).collect();
+    let request = metadata(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    for last in [ErrorCode::LeaderNotAvailable, ErrorCode::None] {
+        let answer = nodes.ask(client, &request, 12);
+        assert_eq!(codes(&answer)[99..], [ErrorCode::None, last]);
+    }
+}
+
+#[test]
 fn metadata_have_an_epoch_unless_the_partition_is_new() {
     let mut nodes = Nodes::new(Shape {
         nodes: 3,
@@ -475,10 +488,8 @@ fn metadata_have_an_epoch_unless_the_partition_is_new() {
     let survivor = leader % 3 + 1;
     assert_eq!(told_by(&mut nodes, survivor).1, 1);
 
-    for node in (1..=3).filter(|node| *node != survivor) {
-        nodes.kill(NodeId(node));
-    }
-    assert_eq!(told_by(&mut nodes, survivor), (-1, 1));
+    nodes.kill(NodeId(leader));
+    assert_eq!(told_by(&mut nodes, survivor).1, 1);
 }
 
 #[test]

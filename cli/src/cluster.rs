@@ -125,6 +125,10 @@ pub(crate) fn topic_name(text: &str) -> Result<TopicName, String> {
 /// nobody yet: elections take a moment.
 const PATIENCE: Duration = Duration::from_secs(15);
 
+/// The same for a leader that cannot be dialled. A dead one has been replaced by then; one that has not
+/// has an address that is wrong from here.
+const DIAL_PATIENCE: Duration = Duration::from_secs(5);
+
 /// How long to wait between two such questions.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -155,13 +159,14 @@ pub(crate) async fn offsets(
     partitions: &[TopicPartition],
     at: StartAt,
 ) -> Vec<Result<Offset, CallError>> {
-    let deadline = Instant::now() + PATIENCE;
+    let begun = Instant::now();
+    let is_open = |error: &CallError| begun.elapsed() < patience(error);
     let mut answers = admin.offsets(partitions, at).await;
     loop {
         let open: Vec<usize> = (0..answers.len())
-            .filter(|&index| answers[index].as_ref().is_err_and(is_passing_call))
+            .filter(|&index| answers[index].as_ref().is_err_and(is_open))
             .collect();
-        if open.is_empty() || Instant::now() >= deadline {
+        if open.is_empty() {
             return answers;
         }
         tokio::time::sleep(PAUSE).await;
@@ -172,13 +177,21 @@ pub(crate) async fn offsets(
     }
 }
 
-fn is_passing_call(error: &CallError) -> bool {
-    !matches!(error, CallError::Connect(_)) && error.is_retriable()
+/// For how long a partition's leader is asked in spite of an error.
+fn patience(error: &CallError) -> Duration {
+    match error {
+        _ if !error.is_retriable() => Duration::ZERO,
+        CallError::Connect(ConnectError::Bootstrap(_)) => Duration::ZERO,
+        CallError::Connect(ConnectError::UnknownBroker { .. }) => PATIENCE,
+        CallError::Connect(_) => DIAL_PATIENCE,
+        _ => PATIENCE,
+    }
 }
 
 fn is_passing(error: &AdminError) -> bool {
     match error {
-        AdminError::Call(error) => is_passing_call(error),
+        AdminError::Call(CallError::Connect(_)) => false,
+        AdminError::Call(error) => error.is_retriable(),
         AdminError::Refused { error, .. } => error.is_retriable(),
         AdminError::Metadata(_) | AdminError::Missing { .. } => false,
     }

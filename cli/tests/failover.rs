@@ -34,6 +34,17 @@ fn leaders_die_with_two_shards() {
     leaders_die("node.shards=2");
 }
 
+/// Over TCP it is refused at once, while metadata still name the dead node.
+#[test]
+fn consume_waits_for_the_successor_of_a_leader_that_has_just_died() {
+    let _alone = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cluster = Cluster::start(&[]);
+    cluster.create_topic("t", PARTITIONS, &[]);
+    cluster.node(2).kill();
+    let read = cluster.highwater(&["consume", "t", "--transport", "tcp"]);
+    assert!(read.status.success(), "{read:?}");
+}
+
 fn leaders_die(shards: &str) {
     let _alone = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut cluster = Cluster::start(&[shards, TAIL_CACHE]);

@@ -141,10 +141,11 @@ impl Arguments {
             return Ok((consumer, Ends(None)));
         }
         let ends = offsets(&admin, &partitions, StartAt::Latest).await;
+        let ends = ends.into_iter().collect::<Result<Vec<_>, _>>()?;
         let starts = offsets(&admin, &partitions, self.from).await;
         let mut waiting = BTreeMap::new();
         for (partition, (start, end)) in partitions.into_iter().zip(starts.into_iter().zip(ends)) {
-            let (start, end) = (start?, end?);
+            let start = start?;
             if start < end {
                 waiting.insert(partition.clone(), end);
                 consumer.assign(partition, StartAt::Offset(start)).await?;

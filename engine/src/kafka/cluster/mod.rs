@@ -47,6 +47,10 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// topics to come into being, or for a producer id.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// The same for a producer id at a node that is cut off, and will hardly get any: just so long that
+/// nobody asks in a tight loop.
+const CUT_OFF_WAIT: Duration = Duration::from_millis(250);
+
 /// Knows the cluster's topics and nodes, and answers the requests about them.
 pub struct Desk {
     view: View,
@@ -165,6 +169,9 @@ impl Desk {
             }
             Request::InitProducerId(request) => match producer_ids::refusal(&request) {
                 Some(refusal) => self.answer(id, refusal),
+                None if self.view.is_current() && self.view.is_cut_off() => {
+                    self.go_on(now, id, now.monotonic + CUT_OFF_WAIT, Task::ProducerId);
+                }
                 None => self.go_on(now, id, soon, Task::ProducerId),
             },
             Request::DescribeConfigs(request) => {

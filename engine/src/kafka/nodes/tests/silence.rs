@@ -132,10 +132,14 @@ fn a_leader_that_only_one_node_does_not_reach_is_named_by_that_one_too() {
 fn who_waits_in_vain_for_what_other_nodes_may_have_is_sent_away() {
     let mut nodes = three_with_a_topic();
     nodes.cut = links_of(1);
-    let client = nodes.connect(1, 0);
-    let answer = nodes.ask(client, &init_producer_id(), 4);
-    assert!(ErrorCode::from_code(answer.error_code).is_retriable());
-    assert!(nodes.is_closed(client));
+    // By the second time it knows that it is cut off.
+    for seconds in [5, 0] {
+        let (client, begun) = (nodes.connect(1, 0), nodes.now);
+        let answer = nodes.ask(client, &init_producer_id(), 4);
+        assert!(ErrorCode::from_code(answer.error_code).is_retriable());
+        assert!(nodes.is_closed(client));
+        assert_eq!(nodes.now.saturating_sub(begun).as_secs(), seconds);
+    }
 
     nodes.kill(NodeId(1));
     nodes.start(NodeId(1));

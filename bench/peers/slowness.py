@@ -4,6 +4,7 @@
     slowness.py --dir /var/lib
 
 distance: one partition, with round trips of 2, 20 and 80 ms between nodes; the client is near all of them.
+loss: the same with 1 and 20 ms, and one in a hundred packets between nodes is lost.
 disk: each node's takes 100 MB/s, and then that of one 5. Needs the cgroup blkio (version 1).
 processor: one node gets a twentieth of one. Needs the cgroup cpu (version 1).
 link: a node has missed 30 MB, and is sent them at 5 MB/s.
@@ -18,6 +19,7 @@ import json
 import math
 import os
 import pathlib
+import random
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -42,8 +44,8 @@ Figures = Iterator[tuple[str, float]]
 class WideNetwork(Network):
     """With wires in the bridge's place."""
 
-    def __init__(self, round_trip_ms: float):
-        self.delay, self.stack = round_trip_ms / 2e3, contextlib.ExitStack()
+    def __init__(self, round_trip_ms: float, lost: float):
+        self.delay, self.lost, self.stack = round_trip_ms / 2e3, lost, contextlib.ExitStack()
         super().__init__(f"highwater-{os.getpid()}", MTU)
 
     def _make(self, mtu: int) -> None:
@@ -55,8 +57,13 @@ class WideNetwork(Network):
             run(["ip", "link", "set", name, "netns", self._full(host), "name", "eth0"])
             run([*self.within(host), "ip", "address", "add", f"{self.address(host)}/24", "dev", "eth0"])
             run([*self.within(host), "ip", "link", "set", "eth0", "mtu", mtu, "txqueuelen", 10_000, "up"])
-        wires = Wires(devices, lambda *ends: 0 if self.address(NODES) in ends else self.delay)
+        wires = Wires(devices, self._delay)
         self.stack.callback(wires.close)
+
+    def _delay(self, *ends: str) -> float | None:
+        if self.address(NODES) in ends:
+            return 0
+        return None if random.random() < self.lost else self.delay
 
     def remove(self) -> None:
         self.stack.close()
@@ -64,10 +71,10 @@ class WideNetwork(Network):
 
 
 @contextlib.contextmanager
-def cluster(options: argparse.Namespace, round_trip_ms: float, partitions: int) -> Iterator[Site]:
+def cluster(options: argparse.Namespace, round_trip_ms: float, partitions: int, lost: float = 0) -> Iterator[Site]:
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="highwater-slowness-", dir=options.dir))
-        network = WideNetwork(round_trip_ms) if round_trip_ms else Network(f"highwater-{os.getpid()}", MTU)
+        network = WideNetwork(round_trip_ms, lost) if round_trip_ms else Network(f"highwater-{os.getpid()}", MTU)
         stack.callback(network.remove)
         kind = Kind(options.transport, MTU, 1_452)
         site = Site(kind, network, options.binary, pathlib.Path(folder), stack.enter_context(Servers()))
@@ -89,6 +96,13 @@ def distance(options: argparse.Namespace) -> Figures:
                 report = produce(site, 1, 2, "--rate", rate, "--linger-ms", 0)
                 for percentile in ("p50", "p99"):
                     yield f"{ms} ms: {rate} records/s, {percentile} in ms", report[f"{percentile}_us"] / 1e3
+
+
+def loss(options: argparse.Namespace) -> Figures:
+    for ms in (1, 20):
+        with cluster(options, ms, partitions=1, lost=0.01) as site:
+            report = produce(site, 3, 3, "--producers", 4, "--batch-bytes", 1 << 19, "--memory-bytes", 2 << 20)
+            yield f"{ms} ms: MB/s", report["bytes_per_second"] / 1e6
 
 
 @contextlib.contextmanager
@@ -156,6 +170,17 @@ def has_caught_up(site: Site) -> bool:
     return (partition["lag"] or {}).get(str(NODES - 1)) == 0
 
 
+def catch_up(site: Site) -> float:
+    """Starts the last node, and gives the seconds until it has everything."""
+    site.start(NODES - 1)
+    begun = time.monotonic()
+    while (took := time.monotonic() - begun) < CATCH_UP_PATIENCE_S:
+        if has_caught_up(site):
+            return took
+        time.sleep(0.2)
+    return math.inf
+
+
 def link(options: argparse.Namespace) -> Figures:
     with cluster(options, 0, partitions=1) as site:
         produce(site, 0, 1, "--rate", 100)
@@ -163,19 +188,12 @@ def link(options: argparse.Namespace) -> Figures:
         produce(site, 0, 3, "--rate", 10_000, "--batch-bytes", 4_000)
         run([*site.network.within("switch"), "tc", "qdisc", "add", "dev", f"port{NODES - 1}", "root", "tbf",
              "rate", "40mbit", "burst", "128k", "latency", "50ms"])
-        site.start(NODES - 1)
-        begun = time.monotonic()
-        while (took := time.monotonic() - begun) < CATCH_UP_PATIENCE_S and not has_caught_up(site):
-            time.sleep(0.2)
-        yield f"caught up after s (inf: not in {CATCH_UP_PATIENCE_S})", took if took < CATCH_UP_PATIENCE_S else math.inf
+        yield f"caught up after s (inf: not in {CATCH_UP_PATIENCE_S})", catch_up(site)
 
 
-CASES = {case.__name__: case for case in (distance, disk, processor, link)}
-
-
-def parse() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=CASES, default=CASES, help="[all]")
+def parse(description: str, cases: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", nargs="+", choices=cases, default=cases, help="[all]")
     parser.add_argument("--runs", type=int, default=5, help="how often each is measured; the median counts [5]")
     parser.add_argument("--transport", choices=["quic", "tcp"], default="quic", help="of all links [quic]")
     parser.add_argument("--dir", type=pathlib.Path, default=".", help="on the disk to use; takes up to 10 GB")
@@ -191,18 +209,19 @@ def parse() -> argparse.Namespace:
     return options
 
 
-def main() -> None:
-    options = parse()
+def main(description: str, *cases: Callable[[argparse.Namespace], Figures]) -> None:
+    by_name = {case.__name__: case for case in cases}
+    options = parse(description, list(by_name))
     print("durability: synced on a quorum; all processes share this machine and its disk; files fresh", flush=True)
     with said_in_a_line():
         for case in options.only:
             runs = []
             for number in range(options.runs):
                 say(f"{case}, run {number + 1} of {options.runs}")
-                runs.append(dict(CASES[case](options)))
+                runs.append(dict(by_name[case](options)))
             rows = [[name, Spread.of([it[name] for it in runs]).text(1)] for name in runs[0]]
             print("\n".join(aligned(rows)), flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    main(__doc__, distance, loss, disk, processor, link)

@@ -32,10 +32,10 @@ def make_device(name: str) -> int:
 
 
 class Wires:
-    """Joins devices, given by their addresses. A packet takes `delay(source, destination)` seconds, and none is
-    lost: the senders' windows bound what is on its way."""
+    """Joins devices, given by their addresses. A packet takes `delay(source, destination)` seconds, or is lost
+    if that gives none. The senders' windows bound what is on its way."""
 
-    def __init__(self, devices: dict[str, int], delay: Callable[[str, str], float]):
+    def __init__(self, devices: dict[str, int], delay: Callable[[str, str], float | None]):
         self.devices, self.delay = devices, delay
         self.is_ending = False
         self.thread = threading.Thread(target=self._carry, daemon=True)
@@ -53,8 +53,8 @@ class Wires:
             for device in select.select(addresses, [], [], max(wait, 0))[0]:
                 packet = os.read(device, PACKET_BYTES_MAX)
                 destination = socket.inet_ntoa(packet[DESTINATION])
-                if destination in self.devices:
-                    due = time.monotonic() + self.delay(addresses[device], destination)
+                if destination in self.devices and (delay := self.delay(addresses[device], destination)) is not None:
+                    due = time.monotonic() + delay
                     heapq.heappush(under_way, (due, next(order), self.devices[destination], packet))
             while under_way and under_way[0][0] <= time.monotonic():
                 *_, device, packet = heapq.heappop(under_way)

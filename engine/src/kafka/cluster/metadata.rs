@@ -119,10 +119,8 @@ impl MetadataJob {
             }
         };
         let controller = controller(view);
-        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        let leaders = partitions.map(|it| it.leader_id).chain([controller]);
         MetadataResponse::default()
-            .with_brokers(brokers(view, |id| leaders.clone().any(|it| it == id)))
+            .with_brokers(brokers(view, controller, &topics))
             .with_cluster_id(Some(StrBytes::from_string(view.config.cluster_id.clone())))
             .with_controller_id(controller)
             .with_topics(topics)
@@ -160,11 +158,24 @@ impl MetadataJob {
     }
 }
 
-fn brokers(view: &View, leads: impl Fn(BrokerId) -> bool) -> Vec<MetadataResponseBroker> {
+fn brokers(
+    view: &View,
+    controller: BrokerId,
+    topics: &[MetadataResponseTopic],
+) -> Vec<MetadataResponseBroker> {
+    let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
+    let is_needed = |node| {
+        let id = broker_id(Some(node));
+        // A second epoch is the earliest that can have a successor.
+        let may_have_led =
+            |it: &MetadataResponsePartition| it.leader_epoch > 1 && it.replica_nodes.contains(&id);
+        id == controller
+            || partitions().any(|it| it.leader_id == id)
+            || (view.is_departing(node) && partitions().any(may_have_led))
+    };
     let is_cut_off = view.is_cut_off();
     let all = view.state.nodes();
-    let named = all
-        .filter(|it| is_cut_off || view.is_reachable(it.node) || leads(broker_id(Some(it.node))));
+    let named = all.filter(|it| is_cut_off || view.is_reachable(it.node) || is_needed(it.node));
     let nodes = named.map(|node| {
         let listener = &node.listeners[0];
         MetadataResponseBroker::default()

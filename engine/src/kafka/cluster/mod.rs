@@ -161,6 +161,7 @@ impl Desk {
     }
 
     fn begin(&mut self, now: Now, id: RequestId, header: &RequestHeader, request: Request<Buffer>) {
+        self.view.handle_time(now.monotonic);
         let soon = now.monotonic + WAIT_MAX;
         match request {
             Request::Metadata(request) => {
@@ -524,7 +525,8 @@ impl Cluster for Desk {
     }
 
     fn handle_peer(&mut self, now: Now, node: NodeId, reach: Reach) {
-        self.view.handle_peer(node, reach == Reach::Heard);
+        let is_heard = reach == Reach::Heard;
+        self.view.handle_peer(now.monotonic, node, is_heard);
         if reach == Reach::Lost {
             self.asks.handle_unreachable(now.monotonic, node);
         }

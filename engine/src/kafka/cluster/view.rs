@@ -6,6 +6,7 @@
 //! would stay with it for as long as the network is cut. So it [refers](View::referral) them to the others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use highwater_consensus::NodeId;
 use highwater_protocol::ErrorCode;
@@ -17,6 +18,10 @@ use crate::io::{LeaderHint, ShardId};
 use crate::ops::{CONTROLLER, GroupId};
 use crate::service::ServiceAddress;
 
+/// For how long a node that is missed stays among the brokers, so that clients have moved to its successors
+/// before they forget it. Told both at once, librdkafka (2.16.1) loses the new leaders, and asks again a second later.
+const DEPARTURE: Duration = Duration::from_secs(5);
+
 /// What handlers look things up in.
 #[derive(Debug)]
 pub(super) struct View {
@@ -24,6 +29,8 @@ pub(super) struct View {
     pub(super) state: Controller,
     leaders: BTreeMap<GroupId, LeaderHint>,
     reachable: BTreeSet<NodeId>,
+    /// Nodes that have just been missed, and when their [`DEPARTURE`] ends.
+    departing: BTreeMap<NodeId, Duration>,
     /// Groups from this one on were made after the state had become current.
     new_from: Option<GroupId>,
 }
@@ -35,6 +42,7 @@ impl View {
             state: Controller::new(),
             leaders: BTreeMap::new(),
             reachable: BTreeSet::new(),
+            departing: BTreeMap::new(),
             new_from: None,
         }
     }
@@ -69,12 +77,21 @@ impl View {
         }
     }
 
-    pub(super) fn handle_peer(&mut self, node: NodeId, reachable: bool) {
+    pub(super) fn handle_peer(&mut self, now: Duration, node: NodeId, reachable: bool) {
         if reachable {
             self.reachable.insert(node);
-        } else {
-            self.reachable.remove(&node);
+        } else if self.reachable.remove(&node) {
+            self.departing.insert(node, now + DEPARTURE);
         }
+    }
+
+    /// To be called for each request.
+    pub(super) fn handle_time(&mut self, now: Duration) {
+        self.departing.retain(|_, until| now < *until);
+    }
+
+    pub(super) fn is_departing(&self, node: NodeId) -> bool {
+        self.departing.contains_key(&node)
     }
 
     /// Forgets a group that is gone.

@@ -64,6 +64,27 @@ fn an_unused_topic_is_not_left_to_a_silent_node() {
 }
 
 #[test]
+fn a_leader_is_left_out_only_when_its_successor_has_been_named_for_a_while() {
+    for do_links_end in [false, true] {
+        let mut nodes = three_with_a_topic();
+        write_to_three(&mut nodes);
+        match do_links_end {
+            true => nodes.kill(NodeId(3)),
+            false => nodes.cut = links_of(3),
+        }
+        nodes.run_for(2 * MISSED_WITHIN);
+        let told = told_by(&mut nodes, 1, 1);
+        assert!(leaders(&told).iter().all(|it| [1, 2].contains(it)));
+        assert_eq!(brokers(&told), [1, 2, 3]);
+        // Our client learns by this that it waits in vain.
+        let client = nodes.connect(1, 1);
+        assert_eq!(brokers(&nodes.ask(client, &metadata(&[]), 12)), [1, 2]);
+        nodes.run_for(2 * MISSED_WITHIN);
+        assert_eq!(brokers(&told_by(&mut nodes, 1, 1)), [1, 2]);
+    }
+}
+
+#[test]
 fn a_node_that_is_cut_off_sends_its_clients_to_the_others() {
     for alone in 1..=3_i32 {
         let mut nodes = three_with_a_topic();

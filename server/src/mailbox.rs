@@ -71,6 +71,13 @@ pub(crate) enum Mail {
         /// Where the answer goes.
         reply: oneshot::Sender<ThreadReport>,
     },
+    /// Lend the thread's timer to a caller whose runtime may have none.
+    Pause {
+        /// For how long.
+        time: Duration,
+        /// Told when it is over.
+        reply: oneshot::Sender<()>,
+    },
     /// Hand leadership over, then end.
     Stop,
     /// End at once, without a flush or a hand-over: as a crash would.
@@ -96,6 +103,9 @@ pub(crate) struct ThreadReport {
 /// More mail than this waits at its sender, save what ends the thread.
 pub(crate) const MAIL_MAX: usize = 64 * 1024;
 
+/// After how much mail those who wait for room try again: all of them do, so it must be worth it.
+const ROOM_STEP: usize = MAIL_MAX / 2;
+
 /// The queue of one shard's thread. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Mailbox {
@@ -106,11 +116,14 @@ pub(crate) struct Mailbox {
 struct Shared {
     queue: Mutex<Queue>,
     wake: Notify,
+    room: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
     mail: VecDeque<Mail>,
+    /// Since room was last told of.
+    taken: usize,
     closed: bool,
 }
 
@@ -127,27 +140,13 @@ pub(crate) enum NotTaken {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Closed;
 
-/// How often a full mailbox is tried again.
-const RETRY: Duration = Duration::from_millis(1);
-
-/// Waits without a runtime's timer, since none may be there. For what is rare, as that a mailbox
-/// is full: it takes a thread.
-pub(crate) async fn pause(time: Duration) {
-    let (done, waited) = oneshot::channel::<()>();
-    std::thread::spawn(move || {
-        std::thread::sleep(time);
-        drop(done);
-    });
-    // It ends by the sender's end.
-    let _ = waited.await;
-}
-
 impl Mailbox {
     pub(crate) fn new() -> Self {
         Self {
             shared: Arc::new(Shared {
                 queue: Mutex::new(Queue::default()),
                 wake: Notify::new(),
+                room: Notify::new(),
             }),
         }
     }
@@ -170,12 +169,14 @@ impl Mailbox {
     /// Puts mail at the end, once there is room.
     pub(crate) async fn deliver(&self, mut mail: Mail) -> Result<(), Closed> {
         loop {
+            // Before the attempt, or room that comes right after it would be missed.
+            let room = self.shared.room.notified();
             match self.send(mail) {
                 Ok(()) => return Ok(()),
                 Err(NotTaken::Closed) => return Err(Closed),
                 Err(NotTaken::Full(back)) => mail = *back,
             }
-            pause(RETRY).await;
+            room.await;
         }
     }
 
@@ -184,6 +185,12 @@ impl Mailbox {
         let mut queue = self.lock();
         let count = queue.mail.len().min(most);
         into.extend(queue.mail.drain(..count));
+        queue.taken += count;
+        if queue.taken >= ROOM_STEP {
+            queue.taken = 0;
+            drop(queue);
+            self.shared.room.notify_waiters();
+        }
     }
 
     /// Refuses mail from now on and drops what waits.
@@ -191,6 +198,8 @@ impl Mailbox {
         let mut queue = self.lock();
         queue.closed = true;
         queue.mail.clear();
+        drop(queue);
+        self.shared.room.notify_waiters();
     }
 
     /// Whether its thread has taken its last turn.
@@ -219,6 +228,8 @@ impl Mailbox {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
 
     fn ticket(number: u64) -> Mail {
@@ -266,6 +277,23 @@ mod tests {
         }
         mailbox.send(Mail::Stop).unwrap();
         mailbox.send(Mail::Abort).unwrap();
+    }
+
+    #[test]
+    fn any_number_wait_for_room_or_for_the_end() {
+        let mailbox = Mailbox::new();
+        let sending = (0..3 * MAIL_MAX).map(|_| Box::pin(mailbox.deliver(ticket(0))));
+        let mut sending: Vec<_> = sending.collect();
+        let mut done = || {
+            let mut results = Vec::new();
+            sending.retain_mut(|it| it.now_or_never().map(|it| results.push(it)).is_none());
+            results
+        };
+        assert!(done() == vec![Ok(()); MAIL_MAX]);
+        mailbox.take(MAIL_MAX, &mut Vec::new());
+        assert!(done() == vec![Ok(()); MAIL_MAX]);
+        mailbox.close();
+        assert!(done() == vec![Err(Closed); MAIL_MAX]);
     }
 
     #[test]

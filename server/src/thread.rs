@@ -362,6 +362,13 @@ impl<S: Storage + 'static> Thread<S> {
                 lane,
                 chunks,
             } => self.send(to, session, lane, chunks),
+            Mail::Pause { time, reply } => {
+                tokio::task::spawn_local(async move {
+                    tokio::time::sleep(time).await;
+                    // Whoever asked may have left.
+                    let _ = reply.send(());
+                });
+            }
             Mail::Stop => {
                 state.stop_by = Some(self.clock.now().monotonic + HAND_OVER_MAX);
                 drop(state);

@@ -14,7 +14,7 @@ use highwater_record::{Buffer, Offset, TopicName, TopicPartition};
 use tokio::sync::oneshot;
 
 use super::{Node, NodeError};
-use crate::mailbox::{Mail, pause};
+use crate::mailbox::Mail;
 use crate::places::Located;
 
 /// How long one attempt to create a topic may take.
@@ -79,7 +79,7 @@ impl Node {
                 Err(NodeError::Refused {
                     code: ErrorCode::RequestTimedOut | ErrorCode::InvalidReplicationFactor,
                     ..
-                }) => pause(CREATE_RETRY).await,
+                }) => self.pause(CREATE_RETRY).await?,
                 // Answers come once this node has applied what they rest on, so it is known now.
                 Ok(())
                 | Err(NodeError::Refused {
@@ -162,6 +162,13 @@ impl Node {
         let (reply, answer) = oneshot::channel();
         let mail = Mail::AwaitReplica { group, reply };
         self.send(self.shard_of(group), mail).await?;
+        answer.await.map_err(|_| self.owner.gone())
+    }
+
+    /// Waits by a shard's timer, since the caller's runtime may have none.
+    pub(super) async fn pause(&self, time: Duration) -> Result<(), NodeError> {
+        let (reply, answer) = oneshot::channel();
+        self.send(0, Mail::Pause { time, reply }).await?;
         answer.await.map_err(|_| self.owner.gone())
     }
 

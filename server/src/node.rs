@@ -25,7 +25,6 @@ use crate::counters::NodeCounters;
 use crate::mailbox::{Closed, Mail};
 use crate::metrics::exposition;
 use crate::start::{Common, Running, StartError, start};
-use crate::thread::Ended;
 
 /// A batch that [`Node::append`] builds is no larger, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -37,7 +36,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// handle stops the node as [`stop`](Node::stop) does.
 ///
 /// A node never ends its host: when its disk fails, or an invariant of its own is broken, it
-/// closes for good and every call returns [`NodeError::Failed`].
+/// closes for good and every later call returns [`NodeError::Failed`].
 #[derive(Clone)]
 pub struct Node {
     owner: Arc<Owner>,
@@ -45,8 +44,7 @@ pub struct Node {
 
 struct Owner {
     common: Arc<Common>,
-    threads: Mutex<Vec<JoinHandle<Ended>>>,
-    failure: Arc<Mutex<Option<NodeError>>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
     tickets: AtomicU64,
 }
 
@@ -93,7 +91,7 @@ pub enum NodeError {
         /// The leader's id, if known.
         leader: Option<u32>,
     },
-    /// Leadership was lost while the records were on their way: they may be committed, or not,
+    /// Leadership was lost, or the node ended, while the records were on their way: they may be committed, or not,
     /// and which of both is seen only by reading on. Whoever appends them again may append them
     /// twice, so either a record may be applied twice without harm, or it carries an id by which
     /// the second is known.
@@ -157,11 +155,9 @@ impl Node {
     /// [`StartError`]; nothing runs then.
     pub fn start(config: Config) -> Result<Node, StartError> {
         let Running { common, threads } = start(config)?;
-        let failure = Arc::new(Mutex::new(None));
         let owner = Owner {
             common,
             threads: Mutex::new(threads),
-            failure,
             tickets: AtomicU64::new(0),
         };
         Ok(Node {
@@ -283,7 +279,8 @@ impl Node {
     }
 
     /// Stops: leadership is handed over first, for a few seconds at most. Blocks until all
-    /// threads have ended; calls under way end with [`NodeError::Failed`].
+    /// threads have ended; appends under way end with [`NodeError::Indefinite`], other calls with
+    /// [`NodeError::Failed`]. Its directory and ports are free then, though handles are left.
     ///
     /// # Errors
     /// If the node had failed before: why.
@@ -302,7 +299,6 @@ impl Node {
     /// Why the node has closed itself, if it has.
     #[must_use]
     pub fn failure(&self) -> Option<NodeError> {
-        self.owner.reap();
         self.owner.failure()
     }
 
@@ -337,6 +333,7 @@ impl Node {
         let shard = self.shard_of(group);
         let ticket = Ticket(self.owner.tickets.fetch_add(1, Ordering::Relaxed));
         let (reply, answer) = oneshot::channel();
+        let writes = matches!(op, Op::Produce(_));
         let mail = Mail::Ask {
             ticket,
             group,
@@ -351,7 +348,11 @@ impl Node {
             group,
             is_answered: false,
         };
-        let result = answer.await.map_err(|_| self.owner.gone())?;
+        let result = answer.await.map_err(|_| match writes {
+            // Its disk or a follower may have the records.
+            true => NodeError::Indefinite,
+            false => self.owner.gone(),
+        })?;
         forget.is_answered = true;
         result.map_err(NodeError::from)
     }
@@ -390,49 +391,23 @@ impl Drop for Forget<'_> {
 
 impl Owner {
     fn end(&self, mail: impl Fn() -> Mail) -> Result<(), NodeError> {
-        for mailbox in &self.common.mailboxes {
-            // One that has ended takes no mail.
-            let _ = mailbox.send(mail());
+        self.common.tell_all(mail);
+        // Locked meanwhile, so that a second caller waits too.
+        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        for thread in threads.drain(..) {
+            if thread.join().is_err() {
+                let reason = "a shard has panicked at its end".to_owned();
+                self.common.fail(NodeError::Failed(reason));
+            }
         }
-        let threads = std::mem::take(&mut *lock(&self.threads));
-        threads.into_iter().for_each(|thread| self.note(thread));
         self.failure().map_or(Ok(()), Err)
     }
 
-    /// Notes how threads have ended that have.
-    fn reap(&self) {
-        let mut threads = lock(&self.threads);
-        let (ended, running) = std::mem::take(&mut *threads)
-            .into_iter()
-            .partition(|thread| thread.is_finished());
-        *threads = running;
-        drop(threads);
-        let ended: Vec<JoinHandle<Ended>> = ended;
-        ended.into_iter().for_each(|thread| self.note(thread));
-    }
-
-    fn note(&self, thread: JoinHandle<Ended>) {
-        let reason = match thread.join() {
-            Ok(Ended::Stopped) => return,
-            Ok(Ended::Failed(reason)) => NodeError::Failed(reason),
-            Ok(Ended::Misconfigured(reason)) => NodeError::Misconfigured(reason),
-            Err(_) => NodeError::Failed("a shard has panicked".to_owned()),
-        };
-        let mut failure = lock(&self.failure);
-        failure.get_or_insert(reason);
-        drop(failure);
-        // A node with a dead shard is no node: the others end too.
-        for mailbox in &self.common.mailboxes {
-            let _ = mailbox.send(Mail::Abort);
-        }
-    }
-
     fn failure(&self) -> Option<NodeError> {
-        lock(&self.failure).clone()
+        self.common.failure.get().cloned()
     }
 
     fn gone(&self) -> NodeError {
-        self.reap();
         let failure = self.failure();
         failure.unwrap_or_else(|| NodeError::Failed("it has stopped".to_owned()))
     }
@@ -449,11 +424,6 @@ impl std::fmt::Debug for Node {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Node({})", self.id())
     }
-}
-
-/// Every change is one step, so what a panic leaves is whole.
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The commits of one partition, in order. Made by [`Node::follow`].

@@ -3,12 +3,14 @@
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use highwater_engine::controller::{ClusterDefaults, Listener, NodeRegistration, RECORD_VERSION};
 use highwater_engine::kafka::{Desk, KafkaConfig, KafkaService};
 use highwater_engine::{
@@ -43,6 +45,7 @@ use crate::config::{self, Config, ConfigError, StorageChoice};
 use crate::mailbox::{Mail, Mailbox};
 use crate::memory;
 use crate::metrics;
+use crate::node::NodeError;
 use crate::peers::{Peers, outbox_limits, window_bytes};
 use crate::places::Places;
 use crate::thread::{Clock, Ended, Parts, Thread};
@@ -134,11 +137,10 @@ fn hint_of(error: &DirectoryError) -> &'static str {
     }
 }
 
-/// What all threads of a node have in common.
+/// What all threads of a node have in common, and its handles, which may outlive them.
 pub(crate) struct Common {
     pub(crate) config: Config,
     pub(crate) directory: Directory,
-    pub(crate) data: Arc<DataDirectory>,
     pub(crate) pool: BufferPool,
     /// What clients may take of the pool.
     pub(crate) requests: RequestMemory,
@@ -151,12 +153,39 @@ pub(crate) struct Common {
     pub(crate) seed: u64,
     /// What time it was when the node ran last, as far as it knew.
     pub(crate) last_known_wall_ms: Option<i64>,
+    /// Why the node has closed itself: the first reason that a shard had.
+    pub(crate) failure: OnceLock<NodeError>,
+}
+
+impl Common {
+    /// A shard has taken its last turn. Its callers wake when their mail is dropped, and must find the reason then.
+    fn handle_end(&self, shard: ShardId, ended: Ended) {
+        match ended {
+            Ended::Stopped => {}
+            Ended::Failed(reason) => self.fail(NodeError::Failed(reason)),
+            Ended::Misconfigured(reason) => self.fail(NodeError::Misconfigured(reason)),
+        }
+        self.mailboxes[usize::from(shard.0)].close();
+    }
+
+    /// A node with a dead shard is no node: the others end too, whether or not its host looks.
+    pub(crate) fn fail(&self, reason: NodeError) {
+        self.failure.get_or_init(|| reason);
+        self.tell_all(|| Mail::Abort);
+    }
+
+    pub(crate) fn tell_all(&self, mail: impl Fn() -> Mail) {
+        for mailbox in &self.mailboxes {
+            // One that has ended takes no mail.
+            let _ = mailbox.send(mail());
+        }
+    }
 }
 
 /// A node whose threads run.
 pub(crate) struct Running {
     pub(crate) common: Arc<Common>,
-    pub(crate) threads: Vec<JoinHandle<Ended>>,
+    pub(crate) threads: Vec<JoinHandle<()>>,
 }
 
 /// Starts the threads; when this returns, all of them take turns and clients can connect.
@@ -185,7 +214,7 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
         last_known_wall_ms: wall_clock::read(&wall_clock::path(&config)),
         config,
         directory,
-        data,
+        failure: OnceLock::new(),
         pool,
         kafka,
         metrics,
@@ -195,7 +224,16 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
     for (number, clients) in sockets.into_iter().enumerate() {
         let shard = ShardId(u16::try_from(number).expect("shards are counted in u16"));
         let metrics = scrapes.take();
-        match spawn(&common, shard, Sockets { clients, metrics }) {
+        let data = data.clone();
+        match spawn(
+            &common,
+            shard,
+            Claims {
+                clients,
+                metrics,
+                data,
+            },
+        ) {
             Ok(thread) => threads.push(thread),
             Err(error) => {
                 stop_all(&common, threads);
@@ -235,18 +273,17 @@ fn open_files_max() -> usize {
     })
 }
 
-fn stop_all(common: &Common, threads: Vec<JoinHandle<Ended>>) {
-    for mailbox in &common.mailboxes {
-        // One that has ended takes no mail.
-        let _ = mailbox.send(Mail::Abort);
-    }
+fn stop_all(common: &Common, threads: Vec<JoinHandle<()>>) {
+    common.tell_all(|| Mail::Abort);
     for thread in threads {
         let _ = thread.join();
     }
 }
 
-/// The sockets of one shard.
-struct Sockets {
+/// What a shard holds of the machine, and leaves to the node's next life when its thread ends.
+struct Claims {
+    /// Locked until the last shard lets go of it.
+    data: Arc<DataDirectory>,
     /// Kafka's clients over TCP.
     clients: TcpListener,
     /// Whoever scrapes metrics, on shard 0.
@@ -337,13 +374,13 @@ fn incarnation(text: &str) -> Result<Incarnation, StartError> {
 fn spawn(
     common: &Arc<Common>,
     shard: ShardId,
-    sockets: Sockets,
-) -> Result<JoinHandle<Ended>, StartError> {
+    claims: Claims,
+) -> Result<JoinHandle<()>, StartError> {
     let (ready, started) = mpsc::channel();
     let common = common.clone();
     let thread = std::thread::Builder::new()
         .name(format!("shard-{}", shard.0))
-        .spawn(move || run(&common, shard, sockets, &ready))
+        .spawn(move || run(&common, shard, claims, &ready))
         .map_err(|error| StartError::System(format!("cannot start a thread: {error}")))?;
     match started.recv() {
         Ok(Ok(())) => Ok(thread),
@@ -369,9 +406,9 @@ const EVENT_INTERVAL: u32 = 4;
 fn run(
     common: &Arc<Common>,
     shard: ShardId,
-    sockets: Sockets,
+    claims: Claims,
     ready: &mpsc::Sender<Result<(), StartError>>,
-) -> Ended {
+) {
     let runtime = match runtime::Builder::new_current_thread()
         .enable_all()
         .event_interval(EVENT_INTERVAL)
@@ -380,12 +417,12 @@ fn run(
         Ok(runtime) => runtime,
         Err(error) => {
             let _ = ready.send(Err(StartError::System(error.to_string())));
-            return Ended::Stopped;
+            return;
         }
     };
     let tasks = LocalSet::new();
-    let ended = tasks.block_on(&runtime, async {
-        let opened = open_shard(common, shard, sockets);
+    tasks.block_on(&runtime, async {
+        let opened = open_shard(common, shard, claims);
         let Opened {
             thread,
             acceptor,
@@ -396,7 +433,7 @@ fn run(
             Ok(opened) => opened,
             Err(error) => {
                 let _ = ready.send(Err(error));
-                return Ended::Stopped;
+                return;
             }
         };
         let mut accepting = vec![tokio::task::spawn_local(thread.clone().accept(acceptor))];
@@ -420,16 +457,18 @@ fn run(
             }
         }
         let _ = ready.send(Ok(()));
-        let ended = thread.clone().drive(disk).await;
+        // What a panic leaves of the shard gets no further turn.
+        let driven = AssertUnwindSafe(thread.clone().drive(disk))
+            .catch_unwind()
+            .await;
+        let panicked = |_| Ended::Failed("a shard has panicked".to_owned());
+        common.handle_end(shard, driven.unwrap_or_else(panicked));
         accepting.iter().for_each(tokio::task::JoinHandle::abort);
         if let Some(peers) = &thread.peers {
             // With the runtime every socket is closed; a peer that is gone is not waited for.
             let _ = tokio::time::timeout(CLOSE_MAX, peers.close()).await;
         }
-        ended
     });
-    drop(tasks);
-    ended
 }
 
 /// A shard that is ready to be driven.
@@ -444,9 +483,9 @@ struct Opened {
     disk: OwnedFd,
 }
 
-fn open_shard(common: &Arc<Common>, id: ShardId, sockets: Sockets) -> Result<Opened, StartError> {
+fn open_shard(common: &Arc<Common>, id: ShardId, claims: Claims) -> Result<Opened, StartError> {
     let config = &common.config;
-    let (storage, why_not) = open_storage(common)?;
+    let (storage, why_not) = open_storage(common, claims.data.clone())?;
     if id.0 == 0 {
         tracing::info!(storage = storage.name(), "disk");
         if let Some(reason) = why_not {
@@ -479,10 +518,10 @@ fn open_shard(common: &Arc<Common>, id: ShardId, sockets: Sockets) -> Result<Ope
         _ => (None, None),
     };
     let refused = |address| move |source| StartError::Listen { address, source };
-    let acceptor = TcpAcceptor::new(sockets.clients).map_err(refused(common.kafka))?;
-    let scrapes = sockets.metrics.map(tokio::net::TcpListener::from_std);
+    let acceptor = TcpAcceptor::new(claims.clients).map_err(refused(common.kafka))?;
+    let scrapes = claims.metrics.map(tokio::net::TcpListener::from_std);
     let scrapes = scrapes.transpose().map_err(refused(common.metrics))?;
-    let files = common.data.mapped_files().clone();
+    let files = claims.data.mapped_files().clone();
     let bulk = BulkSender::start(format!("bulk-{}", id.0), files);
     let bulk = bulk.map_err(|error| StartError::System(error.to_string()))?;
     let thread = Thread::new(Parts {
@@ -532,13 +571,16 @@ fn open_quic(common: &Common) -> Result<QuicListener, StartError> {
     })
 }
 
-fn open_storage(common: &Common) -> Result<(RealStorage, Option<String>), StartError> {
+fn open_storage(
+    common: &Common,
+    data: Arc<DataDirectory>,
+) -> Result<(RealStorage, Option<String>), StartError> {
     let choice = match common.config.node.storage {
         StorageChoice::Auto => Choice::Auto,
         StorageChoice::Uring => Choice::Uring,
         StorageChoice::Portable => Choice::Portable,
     };
-    let opened = RealStorage::open(common.data.clone(), common.pool.clone(), choice);
+    let opened = RealStorage::open(data, common.pool.clone(), choice);
     let (storage, why_not) = opened.map_err(|error| StartError::Storage(error.to_string()))?;
     Ok((storage, why_not.map(|error| error.to_string())))
 }

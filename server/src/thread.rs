@@ -255,7 +255,6 @@ impl<S: Storage + 'static> Thread<S> {
             self.offer_held();
             self.check_stop();
             if let Some(ended) = self.state.borrow_mut().ended.take() {
-                self.mailbox.close();
                 return ended;
             }
             if turn.more || more_mail {

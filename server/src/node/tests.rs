@@ -1,11 +1,14 @@
 //! What nobody sees of a node from outside: how its threads end, what it remembers, what it holds.
 
+mod ends;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_engine::CONTROLLER;
 use highwater_protocol::messages::{DeleteTopicState, DeleteTopicsRequest, StrBytes};
 use tempfile::TempDir;
+use tokio::time::timeout;
 
 use super::*;
 use crate::config::Layers;
@@ -49,9 +52,27 @@ impl Cluster {
             _folder: folder,
         }
     }
+
+    async fn leader_of_a_topic(&self) -> (&Node, TopicPartition) {
+        for node in &self.nodes {
+            node.ensure_topic("flights", 1, &[]).await.unwrap();
+        }
+        let partition = TopicPartition::new("flights", 0).unwrap();
+        let leader = self.nodes[0].leader(&partition).await.unwrap();
+        (&self.nodes[leader as usize], partition)
+    }
 }
 
 impl Node {
+    async fn delete_flights(&self) {
+        let name = StrBytes::from_static_str("flights").into();
+        let delete = DeleteTopicsRequest::default()
+            .with_topics(vec![DeleteTopicState::default().with_name(Some(name))])
+            .with_timeout_ms(60_000);
+        let answer = self.request(&delete).await.unwrap();
+        assert_eq!(answer.responses[0].error_code, 0);
+    }
+
     async fn leads(&self, group: GroupId) -> bool {
         let status = self.ask(group, Op::Status).await;
         matches!(status, Ok(Outcome::Status(status)) if status.is_leader)
@@ -102,7 +123,7 @@ async fn appends_beyond_the_budget_are_refused_and_the_others_written() {
         node.append(&partition, &records).await
     };
     for _ in 0..5 {
-        let all = tokio::time::timeout(PATIENCE, join_all((0..2_000).map(append)));
+        let all = timeout(PATIENCE, join_all((0..2_000).map(append)));
         let results = all.await.expect("each is answered");
         assert!(results.iter().any(Result::is_ok));
         for result in results {
@@ -142,15 +163,10 @@ async fn a_topic_that_is_made_anew_is_not_taken_for_the_old_one() {
     let node = &cluster.nodes[0];
     let partition = TopicPartition::new("flights", 0).unwrap();
     let records = [NewRecord::new("UA", "1545")];
-    let name = StrBytes::from_static_str("flights").into();
-    let delete = DeleteTopicsRequest::default()
-        .with_topics(vec![DeleteTopicState::default().with_name(Some(name))])
-        .with_timeout_ms(60_000);
     for _ in 0..2 {
         node.ensure_topic("flights", 1, &[]).await.unwrap();
         assert_eq!(node.append(&partition, &records).await, Ok(Offset::ZERO));
-        let answer = node.request(&delete).await.unwrap();
-        assert_eq!(answer.responses[0].error_code, 0);
+        node.delete_flights().await;
         let refused = node.append(&partition, &records).await;
         assert_eq!(refused, Err(NodeError::NotFound(partition.clone())));
     }

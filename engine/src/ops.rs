@@ -224,8 +224,8 @@ pub enum Outcome {
 /// What a fetch found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
-    /// Whole batches as they lie on disk, in order; the first holds the offset asked for. Empty
-    /// if there is nothing there yet.
+    /// One batch each, as they lie on disk, in order; the first holds the offset asked for. Empty
+    /// if there is nothing there yet, or no memory to read it with.
     pub spans: Vec<Buffer>,
     /// The offset behind the last batch in `spans`; the one asked for if there is none.
     pub next_offset: Offset,

@@ -1,25 +1,27 @@
 //! The embedded node: a replica of the cluster inside the process that uses it.
 
+mod read;
 #[cfg(test)]
 mod tests;
 mod topics;
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use highwater_engine::{
-    Batch, Fetch, Fetched, GroupId, Op, OpError, Outcome, Produce, ReadFrom, ReplicaStatus,
-    ShardId, Ticket,
+    Batch, GroupId, Op, OpError, Outcome, Produce, ReplicaStatus, ShardId, Ticket,
 };
 use highwater_protocol::ErrorCode;
-use highwater_record::{
-    BatchHeader, BatchLimits, BufferMut, Offset, PlainBatch, RecordBatch, TopicPartition,
-};
+use highwater_record::{BatchHeader, BufferMut, Offset, PlainBatch, TopicPartition};
 use tokio::sync::oneshot;
 
+pub use self::read::Follow;
+#[cfg(feature = "testing")]
+pub(crate) use self::read::{BUSY_PAUSE, FOLLOW_BYTES, records_of};
 use crate::config::Config;
 use crate::counters::NodeCounters;
 use crate::mailbox::{Closed, Mail};
@@ -113,6 +115,15 @@ pub enum NodeError {
     /// The records cannot be one batch.
     #[error("{0}")]
     Records(String),
+    /// A producer has sent a compressed batch that cannot be decoded; brokers do not look into such.
+    /// It is the same on every replica. Who can do without it reads on from `offsets.end`.
+    #[error("the batch at offsets {}..{} cannot be decoded: {reason}", offsets.start, offsets.end)]
+    Undecodable {
+        /// Those of the batch.
+        offsets: Range<Offset>,
+        /// What is wrong with it.
+        reason: String,
+    },
     /// The cluster refuses: a topic that exists, a value out of range.
     #[error("{code:?}: {message}")]
     Refused {
@@ -206,32 +217,6 @@ impl Node {
         }
     }
 
-    /// Reads committed records from this node's own replica, leader or not: whole batches from
-    /// `from` on, about `max_bytes` of them. Empty if there is nothing there yet.
-    ///
-    /// # Errors
-    /// [`NodeError::OutOfRange`] before the log's start; others as the replica stands.
-    pub async fn read(
-        &self,
-        partition: &TopicPartition,
-        from: Offset,
-        max_bytes: usize,
-    ) -> Result<Vec<Record>, NodeError> {
-        let group = self.locate(partition).await?;
-        let fetched = self.fetch(group, from, max_bytes).await?;
-        records_of(&fetched, from)
-    }
-
-    /// Follows a partition's commits on this node's own replica, in order, from `from` on.
-    #[must_use]
-    pub fn follow(&self, partition: TopicPartition, from: Offset) -> Follow {
-        Follow {
-            node: self.clone(),
-            partition,
-            next: from,
-        }
-    }
-
     /// Establishes a read point (linearizable; read index, Raft thesis 6.4): every append that
     /// was acknowledged before this call lies before the offset that it gives. Apply records up
     /// to there, then read. Only the partition's leader can give it.
@@ -307,25 +292,6 @@ impl Node {
     fn room(&self, bytes: usize) -> Result<BufferMut, NodeError> {
         let busy = || NodeError::Busy("the memory budget is exhausted".to_owned());
         self.owner.common.requests.try_get(bytes).ok_or_else(busy)
-    }
-
-    async fn fetch(
-        &self,
-        group: GroupId,
-        offset: Offset,
-        max_bytes: usize,
-    ) -> Result<Fetched, NodeError> {
-        let fetch = Fetch {
-            offset,
-            max_bytes,
-            must_progress: true,
-            current_leader_epoch: None,
-            from: ReadFrom::AnyReplica,
-        };
-        match self.ask(group, Op::Fetch(fetch)).await? {
-            Outcome::Fetched(fetched) => Ok(fetched),
-            other => unreachable!("a fetch is answered by Fetched, not {other:?}"),
-        }
     }
 
     /// Asks an operation of a group, wherever it lives on this node.
@@ -426,45 +392,6 @@ impl std::fmt::Debug for Node {
     }
 }
 
-/// The commits of one partition, in order. Made by [`Node::follow`].
-#[derive(Debug, Clone)]
-pub struct Follow {
-    node: Node,
-    partition: TopicPartition,
-    next: Offset,
-}
-
-impl Follow {
-    /// The offset that the next records begin at.
-    #[must_use]
-    pub fn position(&self) -> Offset {
-        self.next
-    }
-
-    /// Waits for the next committed records: one batch at least, about a mebibyte at most.
-    /// Nothing is lost if the future is dropped.
-    ///
-    /// # Errors
-    /// [`NodeError`]; [`NodeError::OutOfRange`] if retention has overtaken the position.
-    pub async fn next(&mut self) -> Result<Vec<Record>, NodeError> {
-        let group = self.node.locate(&self.partition).await?;
-        loop {
-            let fetched = self.node.fetch(group, self.next, BATCH_BYTES_MAX).await?;
-            if !fetched.spans.is_empty() {
-                let records = records_of(&fetched, self.next)?;
-                self.next = fetched.next_offset;
-                return Ok(records);
-            }
-            let above = self.next;
-            match self.node.ask(group, Op::WatchOffset { above }).await {
-                // The second: nobody leads yet. There may be commits all the same.
-                Ok(_) | Err(NodeError::NotLeader { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
-}
-
 fn wall_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {
@@ -491,33 +418,6 @@ pub(crate) fn build_batch(
     let bytes = buffer.freeze();
     let header = BatchHeader::read(&bytes).map_err(|error| wrong(&error))?;
     Ok(Batch { bytes, header })
-}
-
-pub(crate) fn records_of(fetched: &Fetched, from: Offset) -> Result<Vec<Record>, NodeError> {
-    let limits = BatchLimits::consumer();
-    let damaged = |error: &dyn std::fmt::Display| NodeError::Storage(error.to_string());
-    let mut out = Vec::new();
-    for span in &fetched.spans {
-        let mut rest: &[u8] = span;
-        while !rest.is_empty() {
-            let batch = RecordBatch::parse(rest, &limits).map_err(|error| damaged(&error))?;
-            let records = batch.records(&limits).map_err(|error| damaged(&error))?;
-            for record in &records {
-                let record = record.map_err(|error| damaged(&error))?;
-                let offset = batch.base_offset().advance(u64::from(record.offset_delta));
-                if offset >= from {
-                    out.push(Record {
-                        offset,
-                        timestamp: record.timestamp,
-                        key: record.key.map(<[u8]>::to_vec),
-                        value: record.value.map(<[u8]>::to_vec),
-                    });
-                }
-            }
-            rest = &rest[batch.as_bytes().len()..];
-        }
-    }
-    Ok(out)
 }
 
 impl From<OpError> for NodeError {

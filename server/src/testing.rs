@@ -49,7 +49,7 @@ use highwater_engine::testing::{Embedded, Fault, FaultKind, Lost, Plan, Violatio
 use highwater_engine::{Fetch, Fetched, GroupId, NodeId, Op, OpError, Outcome, Produce, ReadFrom};
 use highwater_record::{ALIGNMENT_MIN, BufferMut, Offset, TopicName, TopicPartition};
 
-use crate::node::{build_batch, records_of};
+use crate::node::{BUSY_PAUSE, FOLLOW_BYTES, build_batch, records_of};
 use crate::{NewRecord, NodeError, Record};
 
 /// How long a call is waited for at most, in virtual time.
@@ -60,9 +60,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// The most that a service's own file takes to be written and synced.
 const SAVE_MICROS_MAX: u64 = 20_000;
-
-/// How much [`SimFollow::next`] reads at once, in bytes.
-const FOLLOW_BYTES: usize = 1 << 20;
 
 /// A simulated cluster. See [the module](self).
 ///
@@ -191,7 +188,7 @@ impl SimCluster {
         max_bytes: usize,
     ) -> Result<Vec<Record>, NodeError> {
         let fetched = self.fetch(node, partition, from, max_bytes)?;
-        records_of(&fetched, from)
+        records_of(&fetched, from, max_bytes)
     }
 
     /// As [`Node::follow`](crate::Node::follow), on a node, in this life of it.
@@ -485,9 +482,14 @@ impl SimFollow {
         if self.life.is_none() || cluster.life(self.node) != self.life {
             return Err(NodeError::Failed(Lost::Crashed.to_string()));
         }
-        let fetched = cluster.fetch(self.node, &self.partition, self.next, FOLLOW_BYTES)?;
-        let records = records_of(&fetched, self.next)?;
-        self.next = self.next.max(fetched.next_offset);
+        let records = match cluster.read(self.node, &self.partition, self.next, FOLLOW_BYTES) {
+            Err(NodeError::Busy(_)) => {
+                cluster.run_for(BUSY_PAUSE);
+                Vec::new()
+            }
+            read => read?,
+        };
+        self.next = records.last().map_or(self.next, |it| it.offset.next());
         Ok(records)
     }
 }

@@ -1,6 +1,7 @@
 //! What nobody sees of a node from outside: how its threads end, what it remembers, what it holds.
 
 mod ends;
+mod reads;
 
 use std::time::Duration;
 

@@ -103,21 +103,13 @@ impl ConfigKey {
 
     /// Checks a value and brings it into the form it is kept in.
     fn check(&self, value: &str, replicas: usize) -> Result<String, ConfigError> {
-        let value = value.trim();
-        let refused = |expected: String| ConfigError::Value {
-            name: self.name,
-            // What is too long to be kept is too long to be repeated.
-            value: value.chars().take(64).collect(),
-            expected,
-        };
+        let value = self.bounded(value.trim())?;
+        let refused = |expected| self.refusal(value, expected);
         let number_between = |min: i64, max: i64| match value.parse::<i64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(number.to_string()),
             _ => Err(refused(format!("a whole number from {min} to {max}"))),
         };
         match self.rule {
-            _ if value.len() > CONFIG_VALUE_BYTES_MAX => {
-                Err(refused(format!("at most {CONFIG_VALUE_BYTES_MAX} bytes")))
-            }
             ConfigRule::Between(min, max) => number_between(min, max),
             ConfigRule::UpToMajority => number_between(
                 1,
@@ -127,6 +119,22 @@ impl ConfigKey {
             ConfigRule::OneOf(values) => Err(refused(format!("one of {}", values.join(", ")))),
             ConfigRule::Fixed if value == self.default => Ok(value.to_owned()),
             ConfigRule::Fixed => Err(refused(format!("{}, nothing else", self.default))),
+        }
+    }
+
+    fn bounded<'a>(&self, value: &'a str) -> Result<&'a str, ConfigError> {
+        match value.len() <= CONFIG_VALUE_BYTES_MAX {
+            true => Ok(value),
+            false => Err(self.refusal(value, format!("at most {CONFIG_VALUE_BYTES_MAX} bytes"))),
+        }
+    }
+
+    fn refusal(&self, value: &str, expected: String) -> ConfigError {
+        ConfigError::Value {
+            name: self.name,
+            // What is too long to be kept is too long to be repeated.
+            value: value.chars().take(64).collect(),
+            expected,
         }
     }
 }
@@ -319,8 +327,10 @@ impl TopicConfigs {
             ConfigChange::Append(_) | ConfigChange::Subtract(_) if key.kind != ConfigType::List => {
                 return Err(ConfigError::NotAList { name: key.name });
             }
-            ConfigChange::Append(more) => appended(&self.get(key, replicas), more),
-            ConfigChange::Subtract(less) => subtracted(&self.get(key, replicas), less),
+            ConfigChange::Append(more) => appended(&self.get(key, replicas), key.bounded(more)?),
+            ConfigChange::Subtract(less) => {
+                subtracted(&self.get(key, replicas), key.bounded(less)?)
+            }
         };
         let value = key.check(&value, replicas)?;
         self.own.insert(key.name, value);

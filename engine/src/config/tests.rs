@@ -148,3 +148,13 @@ fn timestamps_are_held_against_the_leaders_clock() {
     assert!(!configs.timestamp_is_near(i64::MIN, now));
     assert!(configs.timestamp_is_near(-1, now));
 }
+
+/// Each element is held against all others.
+#[test]
+fn a_long_list_is_refused_before_it_is_gone_through() {
+    let (same, other) = ("delete,".repeat(1_000), "other,".repeat(1_000));
+    for change in [ConfigChange::Append(&same), ConfigChange::Subtract(&other)] {
+        let changed = TopicConfigs::default().change("cleanup.policy", change, 3);
+        assert!(changed.unwrap_err().to_string().contains("at most"));
+    }
+}

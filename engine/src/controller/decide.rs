@@ -647,7 +647,7 @@ fn own_configs(new: &NewTopic, replication: usize) -> Result<TopicConfigs, Refus
     let mut seen = BTreeSet::new();
     for (name, value) in &new.configs {
         let Some(value) = value else {
-            let message = format!("{name}: a config cannot be null");
+            let message = format!("{name:.64}: a config cannot be null");
             return Err(refuse(RefusalReason::InvalidConfig, message));
         };
         if !seen.insert(name) {

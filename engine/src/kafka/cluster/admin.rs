@@ -154,7 +154,7 @@ impl AdminRequest {
                         .with_topic_id(Uuid::from_u128(id.0)),
                     Err(refusal) => deletable(asked)
                         .with_error_code(refusal_code(refusal.reason).code())
-                        .with_error_message(Some(text(&refusal.message))),
+                        .with_error_message(Some(reason(&refusal.message))),
                 });
                 DeleteTopicsResponse::default()
                     .with_responses(topics.collect())
@@ -170,7 +170,7 @@ impl AdminRequest {
 
     /// The response that says the same of everything that was asked for.
     pub(super) fn refuse_all(&self, code: ErrorCode, message: &str) -> Response {
-        let refusal = Some(text(message));
+        let refusal = Some(reason(message));
         match &self.body {
             Body::Create(request) => {
                 let topics = request.topics.iter().map(|topic| {
@@ -207,7 +207,7 @@ impl AdminRequest {
         let (version, correlation_id) = (self.header.version, self.header.correlation_id);
         let chunks = response
             .encode(version, correlation_id)
-            .expect("the version was decoded, and what is answered is bounded by what was asked");
+            .expect("the version was decoded, names come from the request, and reasons are short");
         Buffer::from(chunks.concat())
     }
 }
@@ -236,6 +236,12 @@ fn wait(timeout_ms: i32) -> Duration {
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
+}
+
+/// An error's message, which may quote the request: with the words around it that could be more than a string holds.
+fn reason(message: &str) -> StrBytes {
+    const CHARS_MAX: usize = 1_024;
+    StrBytes::from_string(message.chars().take(CHARS_MAX).collect())
 }
 
 fn topic_name(name: &str) -> TopicName {
@@ -268,7 +274,7 @@ fn created_result(
         Ok(created) => created,
         Err(refusal) => {
             return failed_creation(&asked.name, refusal_code(refusal.reason))
-                .with_error_message(Some(text(&refusal.message)));
+                .with_error_message(Some(reason(&refusal.message)));
         }
     };
     let configs = TOPIC_CONFIGS.iter().map(|key| {
@@ -385,7 +391,7 @@ fn altered_response(
         };
         response
             .with_error_code(code.code())
-            .with_error_message(Some(text(message)))
+            .with_error_message(Some(reason(message)))
     });
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }

@@ -16,6 +16,7 @@ use highwater_record::{Compression, ProducerStamp, RecordBatchBuilder, SplitBatc
 
 use super::*;
 
+mod extremes;
 mod producers;
 mod silence;
 
@@ -189,7 +190,7 @@ fn a_single_node_serves_a_client_from_hello_to_fetch() {
     let (read, _) = nodes.read(client, "flights", 2, 2);
     assert_eq!(read, ["c"]);
 
-    let wanted = [(2, -2), (2, -1), (9, -1)];
+    let wanted = [(1, -2), (2, -1), (9, -1)];
     let listed = nodes.ask(client, &list("flights", &wanted), 7);
     let listed = &listed.topics[0].partitions;
     let offsets: Vec<(i64, i16)> = listed.iter().map(|p| (p.offset, p.error_code)).collect();

@@ -12,11 +12,11 @@
 use std::collections::VecDeque;
 
 use highwater_protocol::ErrorCode;
-use highwater_record::sequence_after;
+use highwater_record::{TOPIC_NAME_BYTES_MAX, sequence_after};
 
 use crate::producer_state::ProducerFacts;
 
-/// Of how many partitions a connection remembers what it was refused. Those that are forgotten get the
+/// How many chains of refusals a connection remembers, mostly one for a partition. Those that are forgotten get the
 /// answer that Kafka gives.
 const REFUSED_MAX: usize = 128;
 
@@ -84,11 +84,17 @@ impl Refusals {
     }
 
     fn note(&mut self, place: Place<'_>, batch: &ProducerFacts, why: ErrorCode) {
+        // No topic will ever have such a name, and it may be as long as a request.
+        if place.0.len() > TOPIC_NAME_BYTES_MAX {
+            return;
+        }
         let first = match self.before(place, batch) {
             Some(before) => before.first,
             None => batch.base_sequence,
         };
-        self.last.retain(|refusal| !refusal.is_of(place, batch));
+        // Its other chains stay: a batch between them may not have its result yet.
+        self.last
+            .retain(|it| !it.is_of(place, batch) || it.first != first);
         if self.last.len() == REFUSED_MAX {
             self.last.pop_front();
         }
@@ -105,8 +111,8 @@ impl Refusals {
 
     /// What was refused, if this batch follows it.
     fn before(&self, place: Place<'_>, batch: &ProducerFacts) -> Option<&Refusal> {
-        let refusal = self.last.iter().find(|it| it.is_of(place, batch))?;
-        refusal.goes_before(batch).then_some(refusal)
+        let mut chains = self.last.iter();
+        chains.rfind(|it| it.is_of(place, batch) && it.goes_before(batch))
     }
 
     /// If it is the first that was refused, come again, or of another epoch, what follows is measured
@@ -180,6 +186,28 @@ mod tests {
         let again = refused.settle(HERE, &batch(1, 0, 2..=4), ErrorCode::None);
         assert_eq!(again, ErrorCode::None);
         assert_eq!(refused.settle(HERE, &batch(1, 0, 1..=1), unknown), unknown);
+    }
+
+    /// A full queue refuses two large batches at once, and takes the small one between them.
+    #[test]
+    fn results_may_come_out_of_order() {
+        let why = ErrorCode::NotLeaderOrFollower;
+        let mut refused = refusals_of(&batch(1, 0, 5..=9));
+        refused.settle(HERE, &batch(1, 0, 11..=15), why);
+        for late in [10..=10, 16..=16] {
+            let too_early = ErrorCode::OutOfOrderSequenceNumber;
+            assert_eq!(refused.settle(HERE, &batch(1, 0, late), too_early), why);
+        }
+    }
+
+    #[test]
+    fn a_name_that_no_topic_can_have_is_not_copied() {
+        for (bytes, kept) in [(TOPIC_NAME_BYTES_MAX, 1), (TOPIC_NAME_BYTES_MAX + 1, 0)] {
+            let mut refused = Refusals::default();
+            let why = ErrorCode::UnknownTopicOrPartition;
+            refused.settle((&"x".repeat(bytes), 0), &batch(1, 0, 0..=0), why);
+            assert_eq!(refused.last.len(), kept);
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use highwater_protocol::{
 use highwater_record::{Buffer, LeaderEpoch, Offset};
 
 use super::errors::code_of_fetch;
-use super::handler::{Context, Handler, Step};
+use super::handler::{Context, Handler, Named, Step};
 use crate::ops::{Fetch, Fetched, GroupId, Op, OpError, OpResult, Outcome, ReadFrom};
 
 /// The most bytes of batches in a response, whatever the client asks for (RULES.md 6.2).
@@ -81,13 +81,11 @@ struct Place {
 }
 
 impl Part {
-    fn new(topic: &str, request: &FetchPartition, cx: &Context<'_>) -> Part {
+    fn new(topic: &str, request: &FetchPartition, named: &mut Named, cx: &Context<'_>) -> Part {
         let found = cx.directory.partition(topic, request.index);
-        let state = match (found, Offset::from_wire(request.fetch_offset)) {
-            (Ok(found), Some(offset)) => State::Unread(Place {
-                group: found.group,
-                offset,
-            }),
+        let group = found.and_then(|it| named.once(it.group));
+        let state = match (group, Offset::from_wire(request.fetch_offset)) {
+            (Ok(group), Some(offset)) => State::Unread(Place { group, offset }),
             (Ok(_), None) => State::Failed(ErrorCode::OffsetOutOfRange),
             (Err(code), _) => State::Failed(code),
         };
@@ -114,6 +112,16 @@ impl Part {
         match &self.state {
             State::Read(place, fetched) | State::Watched(place, fetched) => {
                 place.offset < fetched.high_watermark
+            }
+            State::Unread(_) | State::Reading(..) | State::Failed(_) => false,
+        }
+    }
+
+    /// Whether a limit has left records behind that are committed.
+    fn is_cut_short(&self) -> bool {
+        match &self.state {
+            State::Read(_, fetched) | State::Watched(_, fetched) => {
+                fetched.next_offset < fetched.high_watermark
             }
             State::Unread(_) | State::Reading(..) | State::Failed(_) => false,
         }
@@ -199,7 +207,7 @@ impl FetchHandler {
             return Step::Wait(None);
         }
         let failed = |part: &Part| matches!(part.state, State::Failed(_));
-        if self.bytes >= self.bytes_min
+        if self.is_enough()
             || cx.now.monotonic >= self.deadline
             || self.parts.is_empty()
             || self.parts.iter().any(failed)
@@ -208,6 +216,16 @@ impl FetchHandler {
         }
         self.watch(cx);
         Step::Wait(None)
+    }
+
+    /// Whole batches seldom fill a limit. As in Kafka, what is there counts up to it, though less is sent: a
+    /// consumer far behind whose minimum is its limit would else wait out every poll.
+    fn is_enough(&self) -> bool {
+        let cut_short = self.parts.iter().filter(|it| it.is_cut_short());
+        let unfilled = cut_short.map(|it| it.max_bytes.saturating_sub(it.bytes()));
+        self.bytes >= self.bytes_min
+            || (self.bytes > 0
+                && unfilled.fold(self.bytes, usize::saturating_add) >= self.bytes_min)
     }
 
     fn may_read_more(&self) -> bool {
@@ -355,10 +373,12 @@ impl Handler for FetchHandler {
         }
         let wait = u64::try_from(self.request.max_wait_ms).unwrap_or(0);
         self.deadline = cx.now.monotonic + Duration::from_millis(wait).min(WAIT_MAX);
+        let mut named = Named::default();
         for topic in &self.request.topics {
             let partitions = topic.partitions.iter();
-            self.parts
-                .extend(partitions.map(|partition| Part::new(&topic.name, partition, cx)));
+            self.parts.extend(
+                partitions.map(|partition| Part::new(&topic.name, partition, &mut named, cx)),
+            );
         }
         match self.go_on(cx) {
             Step::Wait(_) => Step::Wait(Some(self.deadline)),

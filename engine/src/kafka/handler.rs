@@ -1,5 +1,6 @@
 //! What all requests share: parts on several partitions, asked at once and joined.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_protocol::{ErrorCode, Response};
@@ -98,6 +99,19 @@ pub struct PartitionRef<'a> {
     pub group: GroupId,
     /// Its topic's configs, which say what is demanded of batches.
     pub configs: &'a TopicConfigs,
+}
+
+/// The partitions that a request has named so far. One that could be named 65,535 times would be read,
+/// or searched, as often in one turn.
+#[derive(Debug, Default)]
+pub(crate) struct Named(BTreeSet<GroupId>);
+
+impl Named {
+    /// The group, unless it is a repetition.
+    pub(crate) fn once(&mut self, group: GroupId) -> Result<GroupId, ErrorCode> {
+        let is_first = self.0.insert(group);
+        is_first.then_some(group).ok_or(ErrorCode::InvalidRequest)
+    }
 }
 
 /// The answers of a request's parts, by place; complete when none is open.

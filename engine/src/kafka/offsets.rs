@@ -11,7 +11,7 @@ use highwater_protocol::{ErrorCode, Response};
 use highwater_record::{BatchHeader, BatchLimits, Compression, LeaderEpoch, Offset, RecordBatch};
 
 use super::errors::code_of;
-use super::handler::{Context, Directory, Handler, Join, Step};
+use super::handler::{Context, Directory, Handler, Join, Named, Step};
 use crate::ops::{Fetch, GroupId, OffsetSpec, Op, OpResult, Outcome, ReadFrom};
 
 /// How long a question may take before it is answered with REQUEST_TIMED_OUT.
@@ -134,11 +134,12 @@ impl<Q: Question> QuestionHandler<Q> {
 
 impl<Q: Question> Handler for QuestionHandler<Q> {
     fn start(&mut self, cx: &mut Context<'_>) -> Step {
+        let mut named = Named::default();
         for (topic, index, op) in self.question.partitions() {
             let place = self.parts.add();
             self.indexes.push(index);
             let group = self.question.group(cx.directory, topic, index);
-            match (group, op) {
+            match (group.and_then(|it| named.once(it)), op) {
                 (Ok(group), Ok(op)) => {
                     cx.ask(place, group, op.clone());
                     let told = None;

@@ -399,6 +399,54 @@ fn a_fetch_waits_for_records_and_wakes() {
 }
 
 #[test]
+fn a_consumer_that_is_behind_does_not_wait_for_what_would_not_fit() {
+    const LIMIT: i32 = 1 << 20;
+    for (min_bytes, spans, high_watermark, is_answered) in [
+        (LIMIT, 1, 9, true),
+        (LIMIT, 1, 1, false),
+        (LIMIT + 1, 1, 9, false),
+        // For want of memory: who is answered asks again at once.
+        (1, 0, 9, false),
+    ] {
+        let mut bench = Bench::new(1);
+        let request = FetchRequest {
+            min_bytes,
+            ..fetch(500, 2 * LIMIT, &[0])
+        };
+        bench.send(&request, 12, 1);
+        let (id, ..) = bench.asked().remove(0);
+        let fetched = Fetched {
+            spans: vec![Buffer::from(vec![0; 1_000_000]); spans],
+            next_offset: Offset(spans as u64),
+            high_watermark: Offset(high_watermark),
+            log_start_offset: Offset::ZERO,
+        };
+        bench.answer(id, Ok(Outcome::Fetched(fetched)));
+        assert_eq!(bench.response().is_some(), is_answered);
+    }
+}
+
+#[test]
+fn a_partition_is_asked_once_however_often_it_is_named() {
+    let mut bench = Bench::new(1);
+    let mut request = fetch(500, 50 << 20, &[0]);
+    request.topics.extend_from_within(..);
+    bench.send(&request, 12, 1);
+    let (id, ..) = bench.asked().remove(0);
+    bench.answer(id, fetched(&[], 0));
+    let answer = bench.expect::<FetchRequest>(12);
+    let codes = answer.topics.iter().map(|it| it.partitions[0].error);
+    assert!(codes.eq([ErrorCode::None, ErrorCode::InvalidRequest]));
+
+    let topic = ListOffsetsTopic::default()
+        .with_name(StrBytes::from_static_str("flights").into())
+        .with_partitions(vec![ListOffsetsPartition::default(); 1_000]);
+    let request = ListOffsetsRequest::default().with_replica_id((-1).into());
+    bench.send(&request.with_topics(vec![topic]), 7, 2);
+    assert_eq!(bench.asked().len(), 1);
+}
+
+#[test]
 fn a_poll_ends_empty_when_its_time_is_over() {
     let mut bench = Bench::new(1);
     bench.send(&fetch(500, 1 << 20, &[5]), 12, 1);

@@ -71,6 +71,9 @@ pub enum Damage {
         /// The entry.
         index: LogIndex,
     },
+    /// A file of the log that was removed under a running store, met by a reader.
+    #[error("the file is gone: put it back, or start the node again")]
+    Gone,
     /// Bytes between frames, or behind them, that are not zero and no frame.
     #[error("bytes that belong to no frame")]
     Garbage,

@@ -323,6 +323,12 @@ impl<S: Storage> Store<S> {
                 self.jobs.insert(id, job);
                 return self.submit(Action::Read(id), Op::Open { path, write: false });
             }
+            Err(StorageError::NotFound { .. })
+                if !is_gone && self.segment_of_job(&job).is_some() =>
+            {
+                let error = self.missed(&job);
+                return self.finish_read(&job, Err(error));
+            }
             Err(error) => return self.finish_read(&job, Err(read_error(&job, error))),
         };
         let next = match (job.source.clone(), output) {
@@ -431,6 +437,24 @@ impl<S: Storage> Store<S> {
             index,
             reason: "its frame does not verify".to_owned(),
         }))
+    }
+
+    /// Somebody else has removed a file. Whether that has left a hole or a shorter log, only a start
+    /// finds out, which sees all of them.
+    fn missed(&mut self, job: &ReadJob) -> ReadError {
+        let state = self.groups.get_mut(&job.group);
+        if state.is_some_and(|state| state.suspects.insert(job.sequence)) {
+            self.alarm(Alarm {
+                group: Some(job.group),
+                path: paths::segment(job.group, job.sequence),
+                offset: 0,
+                damage: Damage::Gone,
+            });
+        }
+        ReadError::Damaged {
+            index: walk_index(job),
+            reason: "its file is gone".to_owned(),
+        }
     }
 
     pub(super) fn alarm(&mut self, alarm: Alarm) {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::common::{GROUP, format, open_disk, small_files};
 use highwater_log::storage::MemoryDisk;
-use highwater_log::{FillError, LogIndex};
+use highwater_log::{FillError, LogIndex, ReadError};
 
 #[test]
 fn f18_files_that_are_gone_whole_are_made_anew() {
@@ -85,6 +85,23 @@ fn a_crash_while_a_file_is_made_anew_leaves_it_gone_or_whole() {
     let first = recovered_hole(&healthy, &path);
     let opened = crash_amid(&healthy, &|disk| disk.remove(&path).unwrap(), first);
     assert!(opened > 50, "{opened} images");
+}
+
+/// Told of a cut, its reader would try again for ever.
+#[test]
+fn a_file_that_goes_while_the_store_runs_is_damage_and_is_told_of_once() {
+    let disk = sealed_files();
+    let path = inner_paths(&disk).swap_remove(1);
+    let first = recovered_hole(&disk, &path);
+    let (mut node, _) = open_disk(&disk);
+    disk.remove(&path).unwrap();
+    for _ in 0..2 {
+        let read = node.read(GROUP, first, 1);
+        assert!(matches!(read, Err(ReadError::Damaged { .. })), "{read:?}");
+    }
+    let alarms = node.alarms();
+    assert!(alarms.len() == 1 && alarms[0].contains(&path), "{alarms:?}");
+    node.read(GROUP, first - 1, 1).unwrap();
 }
 
 fn recovered_hole(healthy: &MemoryDisk, path: &str) -> u64 {

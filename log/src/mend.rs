@@ -13,7 +13,7 @@ use crate::entry::Entry;
 use crate::error::OpenError;
 use crate::event::Event;
 use crate::ids::{GroupId, LogIndex};
-use crate::inspect::{Inspector, StoredEntry};
+use crate::inspect::{Entries, Inspector, StoredEntry};
 use crate::storage::{Storage, StorageError};
 use crate::store::Store;
 
@@ -119,15 +119,34 @@ impl<S: Storage> Mending<S> {
                 self.now += Duration::from_secs(1);
                 continue;
             };
-            let entries = entries_of(donor, group, from, last)?;
-            // What does not fit is refused, and the file left for later.
-            let _refused = self.store.supply(group, &entries);
+            self.supply(donor, (group, from, last))?;
             if furthest.get(&group).is_none_or(|&known| known < from) {
                 furthest.insert(group, from);
                 in_vain = 0;
             }
         }
         self.settle()
+    }
+
+    /// Goes through the donor's log once, for as long as what is wanted lies ahead.
+    fn supply<D: Storage>(
+        &mut self,
+        donor: &mut Inspector<D>,
+        (group, mut from, mut last): (GroupId, LogIndex, LogIndex),
+    ) -> Result<(), MendError> {
+        let mut stored = donor.entries(group)?;
+        loop {
+            let entries = entries_of(&mut stored, from, last)?;
+            // What does not fit is refused, and the file left for later.
+            let _refused = self.store.supply(group, &entries);
+            self.settle()?;
+            let passed = entries.last().map(|it| it.id.index);
+            let ahead = self
+                .wanted
+                .take_if(|(of, from, _)| *of == group && passed.is_some_and(|it| it < *from));
+            let Some(wanted) = ahead else { return Ok(()) };
+            (_, from, last) = wanted;
+        }
     }
 
     /// Lets the log do what it can by itself.
@@ -155,24 +174,26 @@ impl<S: Storage> Mending<S> {
 
 /// What another node has of the entries from `from` on: some of them, one behind the other.
 fn entries_of<D: Storage>(
-    donor: &mut Inspector<D>,
-    group: GroupId,
+    stored: &mut Entries<'_, D>,
     from: LogIndex,
     last: LogIndex,
 ) -> Result<Vec<Entry>, OpenError> {
     let mut found: Vec<Entry> = Vec::new();
     let mut bytes = 0;
-    for entry in donor.entries(group)? {
+    for entry in stored {
         let entry = entry?;
         let index = entry.header.index;
         if index < from {
             continue;
         }
-        if index > last || bytes >= SUPPLY_BYTES {
+        if index > last {
             break;
         }
         bytes += entry.body.len();
         found.extend(to_entry(entry));
+        if index == last || bytes >= SUPPLY_BYTES {
+            break;
+        }
     }
     Ok(found)
 }

@@ -1,6 +1,7 @@
 //! A stopped directory is mended from another one.
 
-use super::{Rot, is_whole, one_file, rot, sealed_files};
+use super::{Rot, files_of, inner_paths, is_whole, one_file, rot, sealed_files};
+use crate::common::power::PowerFails;
 use highwater_log::storage::{MemoryDisk, MemoryStorage};
 use highwater_log::{ClusterId, Directory, DirectoryFormat, Inspector, MendError, Mended, mend};
 
@@ -22,6 +23,19 @@ fn a_stopped_directory_is_mended_from_another() {
         let again = mend_from(&disk, &healthy).unwrap();
         assert_eq!(again, Mended::default());
     }
+}
+
+#[test]
+fn the_other_directory_is_not_read_anew_for_each_piece() {
+    let healthy = files_of(400, 30_000);
+    let disk = healthy.fork();
+    let gone = inner_paths(&healthy);
+    gone.iter().for_each(|path| disk.remove(path).unwrap());
+    // It ends after so many operations.
+    let storage = PowerFails::new(&healthy, 60 * gone.len());
+    let mut donor = Inspector::open(storage).unwrap();
+    mend(MemoryStorage::new(&disk), crate::common::pool(), &mut donor).unwrap();
+    is_whole(&disk, &healthy, "mended");
 }
 
 #[test]

@@ -138,7 +138,8 @@ impl Client {
     }
 }
 
-/// Sends records.
+/// Sends records. [`flush`](Producer::flush) before the end: nothing more is sent once the client and all
+/// that was made of it are dropped.
 #[derive(Debug, Clone)]
 pub struct Producer {
     producer: crate::Producer,

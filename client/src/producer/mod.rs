@@ -236,14 +236,14 @@ impl ProducerBuilder {
     }
 
     /// The largest record that is taken, in bytes, before compression; brokers refuse larger
-    /// batches than their own limit. Default: 1 MiB.
+    /// batches than their own limit. Less than 512 MiB; default: 1 MiB.
     pub fn record_bytes_max(mut self, bytes: usize) -> Self {
-        self.options.record_bytes_max = bytes;
+        self.options.record_bytes_max = bytes.min(MEMORY_BYTES_CEILING - RECORD_OVERHEAD_BYTES_MAX);
         self
     }
 
     /// Bytes of records that are held until they are acknowledged; [`Producer::send`] waits when
-    /// they are used up. At least one largest record fits, and at most 4 GiB are used. Default:
+    /// they are used up. At least one largest record fits, and at most 512 MiB are used. Default:
     /// 64 MiB.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.options.memory_bytes = bytes;

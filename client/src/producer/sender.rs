@@ -595,17 +595,17 @@ impl Sender {
     }
 
     fn expire(&mut self, now: Instant) {
-        if now < self.expire_at {
-            return;
-        }
-        self.expire_at = now + EXPIRY_INTERVAL;
         let timeout = self.options.delivery_timeout;
         let mut expired: Vec<GivenUp> = Vec::new();
+        // Each time: one that has come back too late would else be on its way again before the next look.
         for &slot in &self.troubled {
             expired.extend(self.lanes[slot.0].expire(now, timeout));
         }
-        let unsent = self.accumulator.take_expired(now, timeout);
-        expired.extend(unsent.into_iter().map(|batch| give_up(batch, timeout)));
+        if now >= self.expire_at {
+            self.expire_at = now + EXPIRY_INTERVAL;
+            let unsent = self.accumulator.take_expired(now, timeout);
+            expired.extend(unsent.into_iter().map(|batch| give_up(batch, timeout)));
+        }
         self.finish_all(expired);
     }
 

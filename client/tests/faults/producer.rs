@@ -120,6 +120,19 @@ async fn without_an_answer_the_outcome_is_called_unknown() {
     assert_eq!(cluster.values("t", 0), ["0"], "it was in the log, once");
 }
 
+#[tokio::test(start_paused = true)]
+async fn what_comes_back_after_its_time_is_not_sent_again() {
+    let cluster = Cluster::start_in_memory(1, &[("t", 1)]);
+    let client = crate::connect_in_memory(&cluster).await;
+    cluster.slow_down(Duration::from_secs(3_600));
+    let producer = client.producer().record_bytes_max(usize::MAX);
+    let producer = producer.delivery_timeout(Duration::from_secs(1)).build();
+    let begun = tokio::time::Instant::now();
+    let delivery = send_numbers(&producer, 1, 0..1).await.pop().unwrap();
+    delivery.await.unwrap_err();
+    assert_eq!(begun.elapsed().as_secs(), 30, "one request's timeout");
+}
+
 /// That the last attempt was refused says nothing about the one before.
 #[tokio::test]
 async fn a_refusal_after_a_lost_answer_leaves_the_outcome_unknown() {

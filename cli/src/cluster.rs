@@ -273,6 +273,7 @@ impl From<ConsumeError> for Failure {
             ConsumeError::BatchTooLarge { .. }
             | ConsumeError::NotAssigned { .. }
             | ConsumeError::NothingAssigned => Kind::Other,
+            ConsumeError::TopicReplaced { .. } => Kind::NotFound,
         };
         Self::new(kind, error)
     }

@@ -94,7 +94,7 @@ pub struct PartitionDescription {
 }
 
 /// What the last metadata response said.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Metadata {
     pub(crate) cluster_id: Option<String>,
     pub(crate) controller: Option<i32>,
@@ -375,7 +375,10 @@ impl Cluster {
     }
 
     /// Asks for a topic until it is there or cannot be had.
-    async fn fetch_topic(&self, name: &TopicName) -> Result<Arc<TopicDescription>, MetadataError> {
+    pub(crate) async fn fetch_topic(
+        &self,
+        name: &TopicName,
+    ) -> Result<Arc<TopicDescription>, MetadataError> {
         let may_be_created = self.allow_auto_topic_creation;
         let started = Instant::now();
         let mut backoff = Backoff::default();
@@ -434,6 +437,13 @@ impl Cluster {
         });
         // What is late will be known later: the topic is created all the same.
         let _ = tokio::time::timeout(CREATION_WAIT, join_all(waits)).await;
+        // What is remembered under its name is of one that was deleted.
+        self.latest.replace(|last| {
+            let mut next = Metadata::clone(last);
+            next.topics.remove(name);
+            next.generation += 1;
+            next
+        });
     }
 
     async fn await_topic(&self, broker: i32, name: &TopicName) {
@@ -623,12 +633,12 @@ fn topic_error(answer: &MetadataResponse, name: &TopicName) -> ErrorCode {
         })
 }
 
-/// A topic, unless the broker says that there is something wrong with it as a whole.
+/// A topic, unless the broker says that there is something wrong with it as a whole, or its partitions are not numbered from 0 on.
 fn describe(name: &TopicName, answered: &MetadataResponseTopic) -> Option<TopicDescription> {
-    if answered.error_code != ErrorCode::None.code() || answered.partitions.is_empty() {
+    if answered.error_code != ErrorCode::None.code() {
         return None;
     }
-    let partitions = answered
+    let partitions: BTreeMap<_, _> = answered
         .partitions
         .iter()
         .filter_map(|partition| {
@@ -636,7 +646,9 @@ fn describe(name: &TopicName, answered: &MetadataResponseTopic) -> Option<TopicD
             Some((index, describe_partition(partition)))
         })
         .collect();
-    Some(TopicDescription {
+    // Keys are divided by their number, and room is made up to the highest.
+    let (&last, _) = partitions.last_key_value()?;
+    (usize::try_from(last) == Ok(partitions.len() - 1)).then(|| TopicDescription {
         name: name.clone(),
         id: answered.topic_id,
         is_internal: answered.is_internal,
@@ -673,4 +685,23 @@ fn brokers_of(answer: &MetadataResponse) -> BTreeMap<i32, Broker> {
             Some((described.id, described))
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_numbered_from_zero_without_a_gap() {
+        let count = |indexes: &[i32]| {
+            let partition = |&it| MetadataResponsePartition::default().with_partition_index(it);
+            let partitions = indexes.iter().map(partition).collect();
+            let topic = MetadataResponseTopic::default().with_partitions(partitions);
+            describe(&TopicName::new("t").unwrap(), &topic).map(|it| it.partition_count())
+        };
+        assert_eq!(count(&[1, 0, 2]), Some(3));
+        for wrong in [&[][..], &[-1], &[i32::MAX], &[0, 2]] {
+            assert_eq!(count(wrong), None, "{wrong:?}");
+        }
+    }
 }

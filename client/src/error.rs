@@ -345,6 +345,13 @@ pub enum ConsumeError {
         /// The position.
         offset: Offset,
     },
+    /// The topic was deleted, and another has its name, in which the position means nothing. Seek, then go
+    /// on. Fetches name topics by name: a consumer that was not polled in between may not notice.
+    #[error("{partition}: its topic was deleted and made anew")]
+    TopicReplaced {
+        /// Where.
+        partition: TopicPartition,
+    },
     /// What the broker sent is not a record batch, or not whole. Nothing of the batch was given
     /// out; the position stays at its beginning. Seek beyond it to go on without its records.
     #[error("{partition}: the batch at offset {offset} cannot be read: {source}")]

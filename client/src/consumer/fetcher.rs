@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use highwater_protocol::messages::StrBytes;
+use highwater_protocol::messages::{StrBytes, Uuid};
 use highwater_protocol::{
     ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic,
 };
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::buffer::{Fetched, NextBatch};
 use super::{ConsumedRecord, ConsumerOptions, OutOfRange, StartAt};
-use crate::cluster::{Backoff, Cluster, Lane};
+use crate::cluster::{Backoff, Cluster, Lane, TopicDescription};
 use crate::connection::Connection;
 use crate::error::{CallError, ConnectError, ConsumeError};
 use crate::offsets::{OffsetQuery, list_offsets};
@@ -75,6 +75,8 @@ struct Wanted {
 #[derive(Debug)]
 struct Assigned {
     place: Place,
+    /// Of which topic that is a place, once a fetch has been answered.
+    topic_id: Option<Uuid>,
     /// Counts assignments and seeks.
     epoch: u64,
     /// What came and was not yet opened.
@@ -171,6 +173,7 @@ impl Assigned {
         };
         Self {
             place,
+            topic_id: None,
             epoch,
             fetched: VecDeque::new(),
             opened_to,
@@ -191,6 +194,11 @@ impl Assigned {
             Place::At(_) => Some(self.opened_to),
             Place::Unknown { .. } => None,
         }
+    }
+
+    fn is_of(&self, topic: &TopicDescription) -> bool {
+        self.topic_id
+            .is_none_or(|id| id == topic.id || id.is_nil() || topic.id.is_nil())
     }
 
     fn has_something(&self) -> bool {
@@ -399,6 +407,7 @@ impl Fetcher {
         let share = self.options.prefetch_bytes / self.partitions.len().max(1);
         let mut by_leader: BTreeMap<i32, Wanted> = BTreeMap::new();
         let (metadata, now) = (self.cluster.metadata(), Instant::now());
+        let mut replaced = Vec::new();
         for (partition, assigned) in &self.partitions {
             let Place::At(offset) = assigned.place else {
                 continue;
@@ -408,6 +417,13 @@ impl Fetcher {
             }
             match metadata.leader(&partition.topic, partition.partition) {
                 Some(leader) if self.fetching.contains_key(&leader) => {}
+                Some(_)
+                    if metadata
+                        .topic(&partition.topic)
+                        .is_some_and(|it| !assigned.is_of(it)) =>
+                {
+                    replaced.push(partition.clone());
+                }
                 Some(leader) if assigned.buffered_bytes() > share => {
                     by_leader.entry(leader).or_default().leaves_out = true;
                 }
@@ -426,6 +442,7 @@ impl Fetcher {
                 None => self.refresh_wanted = true,
             }
         }
+        replaced.into_iter().for_each(|it| self.replaced(it));
         for (leader, wanted) in by_leader {
             // A broker holds a fetch that finds nothing, and gets no second one meanwhile: what was left
             // out would run dry, and stay so for `max_wait`.
@@ -703,6 +720,10 @@ impl Fetcher {
         assigned.backoff = Backoff::default();
         assigned.high_watermark = Offset::from_wire(found.high_watermark);
         assigned.answered_at = Some(Instant::now());
+        if assigned.topic_id.is_none() {
+            let metadata = self.cluster.metadata();
+            assigned.topic_id = metadata.topic(&asked.partition.topic).map(|it| it.id);
+        }
         let Some(bytes) = found.records.clone().filter(|bytes| !bytes.is_empty()) else {
             return;
         };
@@ -763,6 +784,15 @@ impl Fetcher {
                 assigned.place = Place::Unknown { timestamp };
             }
             _ => self.rest(&asked.partition),
+        }
+    }
+
+    fn replaced(&mut self, partition: TopicPartition) {
+        // Who has said so may be behind.
+        self.refresh_wanted = true;
+        self.rest(&partition);
+        if let Some(assigned) = self.partitions.get_mut(&partition) {
+            assigned.error = Some(ConsumeError::TopicReplaced { partition });
         }
     }
 

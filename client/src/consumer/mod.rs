@@ -112,7 +112,7 @@ impl ConsumerBuilder {
     /// Bytes that may lie here, as they came, before the next are asked for; what is asked for
     /// meanwhile comes on top, one answer from each broker. Default: 32 MiB.
     pub fn prefetch_bytes(mut self, bytes: usize) -> Self {
-        self.options.prefetch_bytes = bytes;
+        self.options.prefetch_bytes = bytes.max(1);
         self
     }
 
@@ -165,7 +165,10 @@ impl Consumer {
         partition: TopicPartition,
         start: StartAt,
     ) -> Result<(), ConsumeError> {
-        let topic = self.cluster.topic(&partition.topic).await?;
+        let mut topic = self.cluster.topic(&partition.topic).await?;
+        if !topic.partitions.contains_key(&partition.partition) {
+            topic = self.cluster.fetch_topic(&partition.topic).await?;
+        }
         if !topic.partitions.contains_key(&partition.partition) {
             return Err(ConsumeError::Metadata(MetadataError::UnknownPartition {
                 topic: partition.topic.to_string(),
@@ -177,7 +180,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads all partitions of a topic too, from `start`.
+    /// Reads all partitions that a topic has now, too, from `start`.
     ///
     /// # Errors
     /// [`ConsumeError::Metadata`] if there is no such topic.
@@ -186,7 +189,7 @@ impl Consumer {
         topic: &TopicName,
         start: StartAt,
     ) -> Result<(), ConsumeError> {
-        let description = self.cluster.topic(topic).await?;
+        let description = self.cluster.fetch_topic(topic).await?;
         for &partition in description.partitions.keys() {
             let topic = topic.clone();
             self.fetcher
@@ -231,7 +234,7 @@ impl Consumer {
     /// # Errors
     /// [`ConsumeError`]; unless it says otherwise the consumer stays usable and the next call
     /// tries again. Brokers that cannot be reached are no error here: they are tried again
-    /// for ever.
+    /// for ever. A topic that was deleted is waited for alike.
     pub async fn recv(&mut self) -> Result<ConsumedRecord, ConsumeError> {
         std::future::poll_fn(|context| self.fetcher.poll_record(context)).await
     }

@@ -58,6 +58,66 @@ async fn a_topic_that_a_broker_has_not_heard_of_is_asked_for_again() {
     assert_eq!(cluster.values("t", 0), ["here"]);
 }
 
+async fn make_anew(cluster: &Cluster, client: &Client, partitions: u32) {
+    cluster.delete_topic("t");
+    let new = NewTopic::new(&topic()).partitions(partitions);
+    client.admin().create_topic(new).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_topic_that_is_made_anew_has_its_own_partitions() {
+    let cluster = Cluster::start(1, &[("t", 1)], 1).await;
+    let (client, other) = (connect(&cluster).await, connect(&cluster).await);
+    let mut consumer = client.consumer().build();
+    consumer
+        .assign(partition(0), StartAt::Earliest)
+        .await
+        .unwrap();
+    make_anew(&cluster, &other, 2).await;
+    consumer
+        .assign(partition(1), StartAt::Earliest)
+        .await
+        .unwrap();
+    make_anew(&cluster, &other, 3).await;
+    consumer
+        .assign_topic(&topic(), StartAt::Earliest)
+        .await
+        .unwrap();
+    assert_eq!(consumer.assigned().count(), 3);
+    make_anew(&cluster, &client, 4).await;
+    send_numbers(&client.producer().build(), 4, 3..4).await;
+}
+
+#[tokio::test]
+async fn a_position_does_not_carry_over_to_another_topic_of_the_same_name() {
+    let cluster = Cluster::start(1, &[("t", 1)], 1).await;
+    let client = connect(&cluster).await;
+    let fill = async |numbers| {
+        let producer = client.producer().build();
+        send_numbers(&producer, 1, numbers).await;
+        producer.flush().await;
+    };
+    fill(0..1).await;
+    // No fetch is on its way while the topic changes.
+    let mut consumer = client.consumer().prefetch_bytes(1).build();
+    consumer
+        .assign(partition(0), StartAt::Earliest)
+        .await
+        .unwrap();
+    consumer.recv().await.unwrap();
+    make_anew(&cluster, &client, 1).await;
+    fill(5..9).await;
+    for _ in 0..2 {
+        let partition = partition(0);
+        assert_eq!(
+            consumer.recv().await,
+            Err(ConsumeError::TopicReplaced { partition })
+        );
+    }
+    consumer.seek(&partition(0), StartAt::Earliest).unwrap();
+    assert_eq!(consumer.recv().await.unwrap().value.unwrap(), "5");
+}
+
 /// Whoever once wrote to a topic keeps asking who leads it. That does not bring it back.
 #[tokio::test]
 async fn a_deleted_topic_stays_so_until_somebody_sends_to_it_again() {

@@ -253,7 +253,7 @@ async fn a_consumer_of_many_partitions_reads_each_to_its_end() {
     let cluster = Cluster::start(3, &[("t", 200)], 0).await;
     let client = connect(&cluster).await;
     let producer = client.producer().build();
-    let mut consumer = client.consumer().prefetch_bytes(1).build();
+    let mut consumer = client.consumer().prefetch_bytes(0).build();
     for number in 0..PARTITIONS {
         let assigned = consumer.assign(partition(number), StartAt::Earliest);
         assigned.await.unwrap();

@@ -52,6 +52,8 @@ pub(crate) struct Cluster {
 struct State {
     ports: Vec<i32>,
     topics: BTreeMap<String, Vec<Log>>,
+    /// That of every topic; another after each deletion.
+    topic_id: u128,
     next_producer_id: i64,
     faults: Faults,
     rng: fastrand::Rng,
@@ -184,6 +186,7 @@ impl Cluster {
                 .iter()
                 .map(|(name, partitions)| ((*name).to_owned(), logs(*partitions)))
                 .collect(),
+            topic_id: 1,
             next_producer_id: 1_000,
             faults: Faults::default(),
             rng: fastrand::Rng::with_seed(seed),
@@ -243,7 +246,9 @@ impl Cluster {
     }
 
     pub(crate) fn delete_topic(&self, topic: &str) {
-        self.state.lock().unwrap().topics.remove(topic);
+        let mut state = self.state.lock().unwrap();
+        state.topics.remove(topic);
+        state.topic_id += 1;
     }
 
     pub(crate) fn has_topic(&self, topic: &str) -> bool {
@@ -536,8 +541,8 @@ impl State {
 
     fn create_topics(&mut self, request: &CreateTopicsRequest) -> CreateTopicsResponse {
         let created = request.topics.iter().map(|topic| {
-            self.topics
-                .insert(topic.name.to_string(), vec![Log::default()]);
+            let logs = (0..topic.num_partitions.max(1)).map(|_| Log::default());
+            self.topics.insert(topic.name.to_string(), logs.collect());
             CreatableTopicResult::default().with_name(topic.name.clone())
         });
         CreateTopicsResponse::default().with_topics(created.collect())
@@ -596,7 +601,9 @@ impl State {
                 .with_partition_index(index)
                 .with_leader_id(BrokerId(i32::try_from(log.leader).unwrap_or(-1)))
         });
-        topic.with_partitions(partitions.collect())
+        topic
+            .with_topic_id(Uuid::from_u128(self.topic_id))
+            .with_partitions(partitions.collect())
     }
 
     fn chance(&mut self, percent: u8) -> bool {

@@ -7,6 +7,9 @@ use std::io::{self, BufRead};
 /// that the cluster's limit speaks first; low enough for a file without line ends.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
+/// What some programs write before a table.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
 /// Where a record's key is in its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KeyIn {
@@ -57,6 +60,8 @@ pub(crate) enum InputError {
     NoColumn { line: u64, column: usize },
     #[error("the header has no column {name:?}; it has {}", columns.join(", "))]
     NoSuchColumn { name: String, columns: Vec<String> },
+    #[error("the row at line {line} has a quote that is never closed")]
+    OpenQuote { line: u64 },
     #[error("there is no header line")]
     NoHeader,
 }
@@ -128,8 +133,7 @@ impl<R: BufRead> Rows<R> {
         if !self.read_line(&mut header, true)? {
             return Err(InputError::NoHeader);
         }
-        let header = header.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&header);
-        let columns: Vec<String> = fields(header)
+        let columns: Vec<String> = fields(&header)
             .map(|field| String::from_utf8_lossy(&field).into_owned())
             .collect();
         let found = match column {
@@ -164,9 +168,17 @@ impl<R: BufRead> Rows<R> {
                 return Ok(false);
             }
             self.line += u64::from(count > 0);
-            let quotes = into[start..].iter().filter(|&&byte| byte == b'"');
-            is_open ^= quotes.count() % 2 == 1;
-            if count == 0 || !is_csv || !is_open {
+            if !is_csv {
+                break;
+            }
+            if count == 0 {
+                return Err(InputError::OpenQuote { line });
+            }
+            if self.line == 1 && into.starts_with(BYTE_ORDER_MARK) {
+                into.drain(..BYTE_ORDER_MARK.len());
+            }
+            is_open = ends_quoted(&into[start..], is_open);
+            if !is_open {
                 break;
             }
         }
@@ -176,6 +188,18 @@ impl<R: BufRead> Rows<R> {
         }
         Ok(true)
     }
+}
+
+/// Whether a line ends within a quoted field. A quote amid a field opens none: `27" monitor`.
+fn ends_quoted(line: &[u8], mut is_open: bool) -> bool {
+    let mut may_open = true;
+    for &byte in line {
+        let counts = byte == b'"' && (is_open || may_open);
+        is_open ^= counts;
+        // A doubled quote closes the field and opens it again.
+        may_open = counts || byte == b',';
+    }
+    is_open
 }
 
 fn u64_of(len: usize) -> u64 {
@@ -301,6 +325,14 @@ mod tests {
         );
         check("a\r\n", &nothing, &[(1, None, "a\r")]);
         check("", &nothing, &[]);
+    }
+
+    #[test]
+    fn a_stray_quote_joins_no_rows() {
+        let rows = [(2, Some("1"), "1,27\" wide"), (3, Some("2"), "2,24\"")];
+        check("id,size\"\n1,27\" wide\n2,24\"\n", &column("id"), &rows);
+        let error = read("id,size\n1,\"27\n2,24\n", &column("id")).unwrap_err();
+        assert!(matches!(error, InputError::OpenQuote { line: 2 }));
     }
 
     #[test]

@@ -10,12 +10,24 @@ use crate::exit::Failure;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Printer {
     json: bool,
+    outlives_reader: bool,
 }
 
 impl Printer {
     /// Prints JSON or text.
     pub(crate) fn new(json: bool) -> Self {
-        Self { json }
+        Self {
+            json,
+            outlives_reader: false,
+        }
+    }
+
+    /// For a command whose exit code is a verdict: it goes on to its end when nobody reads.
+    pub(crate) fn outliving_reader(self) -> Self {
+        Self {
+            outlives_reader: true,
+            ..self
+        }
     }
 
     /// Whether JSON was asked for.
@@ -27,13 +39,20 @@ impl Printer {
     ///
     /// # Errors
     /// When stdout cannot be written. A reader that has left (`| head`) is no error: the
-    /// process ends there, quietly.
+    /// process ends there, quietly, unless it is to [outlive it](Printer::outliving_reader).
     pub(crate) fn line(
         self,
         text: impl FnOnce() -> String,
         object: impl FnOnce() -> Value,
     ) -> Result<(), Failure> {
-        write_all(self.format(text, object).as_bytes())
+        let line = self.format(text, object);
+        if !self.outlives_reader {
+            return write_all(line.as_bytes());
+        }
+        match write(line.as_bytes()) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            result => Ok(result?),
+        }
     }
 
     /// The same, for what has processes to end and folders to remove before the process may end.

@@ -168,6 +168,16 @@ fn spoil_entry(path: &Path, index: u64) -> (String, u64) {
     (file, offset)
 }
 
+#[test]
+fn damage_has_its_exit_code_though_nobody_reads() {
+    let (_folder, [path, _]) = write_two([30, 30]);
+    spoil_entry(&path, 2);
+    let (_, unread) = std::io::pipe().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    command.args(["log", "verify"]).arg(path).stdout(unread);
+    assert_eq!(command.output().unwrap().status.code(), Some(8));
+}
+
 /// Two nodes of one cluster, with so many batches each; the folder that they live in.
 fn write_two(batches: [usize; 2]) -> (tempfile::TempDir, [PathBuf; 2]) {
     let folder = tempfile::tempdir().unwrap();

@@ -63,8 +63,8 @@ struct Verify {
     #[arg(long, requires = "against")]
     settled: bool,
     /// First fill what this directory lacks with what the other one has: offline what a running
-    /// node does with its peers' help. Only what the entries around it prove is taken.
-    #[arg(long, requires = "against")]
+    /// node does with its peers' help. Only what the entries around it prove is taken, for all groups.
+    #[arg(long, requires = "against", conflicts_with = "group")]
     repair: bool,
 }
 

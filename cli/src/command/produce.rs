@@ -117,7 +117,7 @@ impl Arguments {
         progress.finish_and_clear();
         let state = receipts.state();
         for (text, object) in state.tally.lines("acknowledged", started.elapsed()) {
-            printer.line(|| text, || object)?;
+            printer.outliving_reader().line(|| text, || object)?;
         }
         conclude(ended, &state, left, &interrupt)
     }

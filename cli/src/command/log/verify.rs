@@ -17,6 +17,7 @@ use crate::print::Printer;
 /// # Errors
 /// [`Kind::Damage`] when anything is; others when a directory cannot be read.
 pub(super) fn run(arguments: &Verify, printer: Printer) -> Result<(), Failure> {
+    let printer = printer.outliving_reader();
     let selection = &arguments.selection;
     if let Some(other) = arguments.against.as_ref().filter(|_| arguments.repair) {
         let mut inspector = inspect(other)?;

@@ -14,12 +14,22 @@ use highwater_record::{Buffer, BufferPool};
 use super::{BLOCK_BYTES, Files, PipelineLoad, wire};
 use crate::limits::disk::make;
 
+/// Where its files are, in the folder of a process.
+pub(super) const FOLDER: &str = "data";
+
 /// The largest file, in bytes.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// The most that steady files take, in bytes. A disk of a shared machine takes some gigabytes much
 /// faster than what follows; a log goes on, so this must be more than all of that.
 const STEADY_BYTES_MAX: u64 = 4 << 30;
+
+/// How much of a run's fresh files stays until its end, in bytes. A cluster's all do, and unlinking stalls
+/// a disk that is told of freed blocks.
+const LEFT_BYTES_MAX: u64 = 4 << 30;
+
+/// The extension of such a file.
+const LEFT: &str = "left";
 
 /// Writes on their way at once: as many as six partitions have, or one for each if there are more.
 const WRITES_MAX: usize = 6;
@@ -82,6 +92,8 @@ struct Partition {
     names: u64,
     /// The run of the last batch that was handed to the disk.
     run: u32,
+    /// How many fresh files it has filled in that.
+    filled: u64,
 }
 
 #[derive(Debug)]
@@ -101,6 +113,17 @@ pub(super) struct Disk {
 
 fn name(partition: usize, nth: u64) -> String {
     format!("file-{partition}-{nth}")
+}
+
+/// Removes what a run has left in a disk's folder.
+pub(super) fn remove_left(folder: &Path) -> Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|it| it == LEFT) {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(std::fs::File::open(folder)?.sync_all()?)
 }
 
 impl Disk {
@@ -123,6 +146,7 @@ impl Disk {
                 next: Next::None,
                 names: 1,
                 run: 0,
+                filled: 0,
             })
         });
         let partitions = partitions.collect::<Result<_>>()?;
@@ -225,7 +249,11 @@ impl Disk {
     /// deleted are by the next.
     fn begin_run(&mut self, nth: usize, run: u32) {
         let partition = &mut self.partitions[nth];
-        if run != partition.run && self.files == Files::Steady {
+        if run == partition.run {
+            return;
+        }
+        partition.filled = 0;
+        if self.files == Files::Steady {
             // The last one was not written to its end.
             if partition.run == wire::PREPARATION && partition.made.len() > 1 {
                 partition.made.pop();
@@ -272,12 +300,21 @@ impl Disk {
         true
     }
 
-    /// Removes the file before the last one. Its writes that are on their way keep it open until
+    /// Gives up the file before the last one. Its writes that are on their way keep it open until
     /// they are done.
     fn leave(&mut self, nth: usize, file: FileId) {
         self.submit(Under::Leaving, Op::Close { file });
         let path = name(nth, self.partitions[nth].names - 2);
-        self.submit(Under::Leaving, Op::Unlink { path });
+        self.partitions[nth].filled += 1;
+        let share = LEFT_BYTES_MAX / self.partitions.len() as u64;
+        let op = match self.partitions[nth].filled * self.file_bytes <= share {
+            true => Op::Rename {
+                to: format!("{path}.{LEFT}"),
+                from: path,
+            },
+            false => Op::Unlink { path },
+        };
+        self.submit(Under::Leaving, op);
     }
 
     fn make_next(&mut self, nth: usize) {
@@ -350,6 +387,25 @@ mod tests {
     fn a_run_goes_over_steady_files_again_and_on_in_fresh_ones() {
         assert_eq!(written_in_two_runs(Files::Steady), [2, 0]);
         assert_eq!(written_in_two_runs(Files::Fresh), [1, 2]);
+    }
+
+    #[test]
+    fn fresh_files_stay_until_their_run_is_over() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut disk = disk_in(folder.path(), Files::Fresh, 1);
+        disk.file_bytes = disk.storage.alignment() as u64;
+        for number in (wire::first_of(1)..).take(4) {
+            write(&mut disk, number, 1);
+        }
+        while !disk.under_way.is_empty() {
+            disk.storage.wait();
+            disk.poll(&mut Vec::new()).unwrap();
+        }
+        let data = folder.path().join("data");
+        let files = || std::fs::read_dir(&data).unwrap().count();
+        let before = files();
+        remove_left(&data).unwrap();
+        assert_eq!(before - files(), 3);
     }
 
     #[test]

@@ -252,7 +252,7 @@ pub struct BarePath {
     client: Client,
     servers: Vec<setup::Server>,
     /// Goes last: the servers write there.
-    _setup: setup::Setup,
+    setup: setup::Setup,
 }
 
 impl BarePath {
@@ -281,7 +281,7 @@ impl BarePath {
         Ok(BarePath {
             client,
             servers,
-            _setup: setup,
+            setup,
         })
     }
 
@@ -290,10 +290,12 @@ impl BarePath {
     /// # Errors
     /// When a process has ended, the disk fails, or the load cannot be sent.
     pub async fn run(&mut self) -> Result<f64> {
-        tokio::select! {
-            measured = self.client.run() => measured,
-            ended = setup::first_to_end(&mut self.servers) => Err(ended),
-        }
+        let measured = tokio::select! {
+            measured = self.client.run() => measured?,
+            ended = setup::first_to_end(&mut self.servers) => return Err(ended),
+        };
+        self.setup.remove_left()?;
+        Ok(measured)
     }
 
     /// What all runs have come to.

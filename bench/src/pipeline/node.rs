@@ -12,7 +12,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 
 use super::backlog::Backlog;
-use super::disk::Disk;
+use super::disk::{self, Disk};
 use super::hub::{Arrival, Hub};
 use super::setup::{Meeting, meet, read_tls};
 use super::wire::{self, Batch};
@@ -42,7 +42,7 @@ pub fn run() -> Result<()> {
             pool,
             address,
         } = meet(read_tls(&start.folder)?, start.load.links())?;
-        let data = start.folder.join("data");
+        let data = start.folder.join(disk::FOLDER);
         let disk = Disk::open(&data, &start.load, pool)?;
         writeln!(std::io::stdout(), "{address}")?;
         let peers = lines.next().context("nobody says who the others are")??;

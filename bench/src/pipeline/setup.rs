@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::hub::{Hub, node_id};
-use super::{BLOCK_BYTES, Links, PipelineLoad, Role, Start};
+use super::{BLOCK_BYTES, Links, PipelineLoad, Role, Start, disk};
 
 /// What a process may hold in received batches, in bytes.
 const MEMORY_BYTES: usize = 256 << 20;
@@ -68,6 +68,12 @@ impl Setup {
         servers
             .map(|start| Server::start(executable, words, start))
             .collect()
+    }
+
+    /// Removes the files that the servers have no more use for.
+    pub(super) fn remove_left(&self) -> Result<()> {
+        let mut servers = self.starts.iter().filter(|it| it.role != Role::Client);
+        servers.try_for_each(|start| disk::remove_left(&start.folder.join(disk::FOLDER)))
     }
 
     /// All meet. Gives the client's end.

@@ -21,8 +21,8 @@ pub(super) const NODE_WORDS: [&str; 3] = ["bench", "limits", "pipeline-node"];
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PipelineArguments {
-    /// Where to make a temporary folder, of 1.5 GiB; of 12 with steady files, and of up to
-    /// 24 with many partitions. Memory is no disk: /tmp may be the wrong place.
+    /// Where to make a temporary folder, of up to 14 GiB, or
+    /// 36 with many partitions. Memory is no disk: /tmp may be the wrong place.
     #[arg(long, value_name = "FOLDER")]
     dir: PathBuf,
     /// A batch, in bytes: a multiple of 4096.

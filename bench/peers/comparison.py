@@ -86,7 +86,7 @@ class Comparison:
 
     def _condition(self, name: str, driver: KafkaDriver) -> None:
         """Steady files are those of a topic that was there before. Only Highwater recycles, and not what readers
-        have mapped: so each of its columns needs this."""
+        have mapped: so this is needed again behind them."""
         if self.options.files == "fresh" or name not in OURS:
             return
         self.topics += 1
@@ -126,6 +126,7 @@ class Comparison:
                     if not self._cell(number, name, cell, lambda: driver.consume(topic)):
                         break
         if isinstance(driver, KafkaDriver):
+            self._condition(name, driver)
             with self._topic(driver, number, name) as topic:
                 if topic:
                     self._cell(number, name, "tail", lambda: driver.tail(topic, self.load))

@@ -6,6 +6,8 @@ use anyhow::{Context, Result, bail};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::spread::Spread;
+
 /// Numbers that say what was measured, not what came of it.
 const SETTINGS: [&str; 9] = [
     "rate",
@@ -53,10 +55,10 @@ pub struct Comparison {
 #[derive(Debug, Default)]
 struct Report {
     durability: Option<String>,
-    figures: BTreeMap<String, BTreeMap<String, f64>>,
+    figures: BTreeMap<String, BTreeMap<String, Vec<f64>>>,
 }
 
-/// Compares what two runs of `highwater --json bench` have printed.
+/// Compares what two runs of `highwater --json bench` have printed. Of what one has more than once, the median counts.
 ///
 /// # Errors
 /// When a line is not a JSON object, or the two have nothing in common.
@@ -69,10 +71,11 @@ pub fn compare(first: &str, second: &str) -> Result<Comparison> {
     });
     let mut compared = Vec::new();
     for (of, figures, others) in of_both {
-        for (figure, &value) in figures {
-            let Some(&other) = others.get(figure) else {
+        for (figure, values) in figures {
+            let Some(others) = others.get(figure) else {
                 continue;
             };
+            let [value, other] = [values, others].map(|it| Spread::of(it.iter().copied()).median);
             compared.push(Compared {
                 of: of.clone(),
                 figure: figure.clone(),
@@ -107,12 +110,17 @@ impl Report {
                     number + 1
                 );
             };
-            if let Some(Value::String(durability)) = fields.get("durability") {
-                report.durability = Some(durability.clone());
+            if let Some(said) = fields.get("durability") {
+                // A comparison with peers has one for each.
+                let text = said.as_str().map(str::to_owned);
+                report.durability = Some(text.unwrap_or_else(|| said.to_string()));
                 continue;
             }
             let (of, figures) = measured(&fields);
-            report.figures.entry(of).or_default().extend(figures);
+            let all = report.figures.entry(of).or_default();
+            for (figure, value) in figures {
+                all.entry(figure).or_default().push(value);
+            }
         }
         Ok(report)
     }
@@ -257,6 +265,13 @@ mod tests {
             ]
         );
         assert_eq!(comparison.alone, [""; 0]);
+    }
+
+    #[test]
+    fn of_repeated_runs_the_median_counts() {
+        let runs = |rates: [u32; 3]| rates.map(|it| format!(r#"{{"mb":{it}}}"#)).join("\n");
+        let comparison = compare(&runs([200, 200, 100]), &runs([100, 200, 200])).unwrap();
+        assert_eq!(comparison.figures[0].ratio, Some(1.0));
     }
 
     #[test]

@@ -58,9 +58,12 @@ impl Counted {
             self.records += records;
             self.bytes += bytes;
         }
-        // At a fixed rate the late ones count too: those that were to be sent in time.
-        let counts = if *is_open_loop { intended } else { now };
-        if window.holds(counts) {
+        // The late ones count too, or a stall that lasts beyond the end would be hidden.
+        let counts = match is_open_loop {
+            true => window.holds(intended),
+            false => window.from <= now,
+        };
+        if counts {
             self.latencies.record_some(now - intended, records);
         }
     }
@@ -84,6 +87,16 @@ mod tests {
         Counting {
             window: Window::new(now - HOUR, HOUR, HOUR),
             is_open_loop,
+        }
+    }
+
+    #[test]
+    fn what_arrives_behind_the_end_has_a_latency_all_the_same() {
+        for counting in [counting(true), counting(false)] {
+            let Window { from, to, .. } = counting.window;
+            let mut counted = Counted::default();
+            counted.add(&counting, (from, to + DRAIN), 1, 100);
+            assert_eq!((counted.records, counted.latencies.count()), (0, 1));
         }
     }
 

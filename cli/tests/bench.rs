@@ -395,6 +395,26 @@ fn the_bare_path_is_measured_as_it_was_asked_for() {
 }
 
 #[test]
+fn what_the_bare_path_never_got_to_send_is_late() {
+    let words = "--runs 1 --seconds 0.2 --warm-up 0.2 --rate 1000000";
+    let output = pipeline(&Vec::from_iter(words.split(' ')));
+    let report = &lines(&String::from_utf8(output.stdout).unwrap())[1];
+    assert!(
+        report["latency"]["p50_us"].as_u64() > Some(90_000),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_topic_with_other_partitions_than_were_asked_for_is_not_measured() {
+    let dev = Dev::start(1, &[]);
+    dev.run(&["topic", "create", "bench", "--partitions", "2"], b"");
+    let output = dev.run_with(&["bench", "produce", "--partitions", "1000"], b"");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(stderr.contains("has 2 partitions, not 1000"), "{stderr}");
+}
+
+#[test]
 fn a_batch_that_the_disk_cannot_take_whole_is_refused() {
     for (arguments, said) in [
         (["--batch-bytes", "1000"], "multiple of 4096"),

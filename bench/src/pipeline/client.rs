@@ -15,7 +15,7 @@ use super::{Files, PeerTransport, PipelineLoad, PipelineReport, Role, wire};
 use crate::cpu::CpuMeter;
 use crate::latency::Latencies;
 use crate::noise::Noise;
-use crate::pace::{DRAIN, Pacer, Window, due};
+use crate::pace::{DRAIN, Pacer, Schedule, Window, due};
 use crate::spread::Spread;
 
 /// Of so many bytes each is a value.
@@ -149,11 +149,27 @@ impl Client {
         let seconds = began.elapsed().as_secs_f64();
         let cpu = cpu.used()?.as_secs_f64();
         let bytes = (self.acknowledged - before) as f64 * self.load.batch_bytes as f64;
+        self.count_unsent(window, first);
         self.drain(&window).await?;
         Ok(Run {
             mb_per_second: bytes / seconds / 1e6,
             cpu_seconds_per_gb: cpu / (bytes / 1e9),
         })
+    }
+
+    /// What was due and had no room is as late as it is now.
+    fn count_unsent(&mut self, window: Window, first: u64) {
+        let Some(rate) = self.load.rate else { return };
+        let schedule = Schedule {
+            window,
+            rate,
+            producers: 1,
+            nth: 0,
+        };
+        let unsent = schedule.unsent(self.next - first, Instant::now());
+        for _ in 0..self.load.batch_records.get() {
+            self.latencies.merge(&unsent);
+        }
     }
 
     /// A run in which nothing has been acknowledged lasts until something is: a slow machine has a

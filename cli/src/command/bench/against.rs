@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use highwater_bench::limits::{Limits, RUNS_MIN, disk, link};
-use highwater_bench::pipeline::PipelineLoad;
+use highwater_bench::pipeline::{Files, PipelineLoad};
 use highwater_bench::{DiskProbe, Percentiles};
 use serde_json::{Value, json};
 
@@ -23,7 +23,8 @@ pub(super) struct Against {
     /// Measure first what concerns the load, in a temporary folder in this one, and state the ratio to
     /// it: the bare replicated path, loopback, at a fixed rate one synced write. Beside a load at a fixed
     /// rate the disk writes 200 of these a second, and what they took is stated, too. For nodes that
-    /// share this machine and this folder's disk; takes half a minute, and 1.5 GiB.
+    /// share this machine and this folder's disk; takes half a minute, and up to 14 GiB. The bare path's
+    /// files are as --files says, or fresh.
     #[arg(long, value_name = "FOLDER")]
     limits_dir: Option<PathBuf>,
 }
@@ -75,10 +76,18 @@ impl Against {
     }
 
     /// Measures and prints what concerns a load at full speed.
-    pub(super) async fn pipeline(&self, printer: Printer) -> Result<Ceilings, Failure> {
+    pub(super) async fn pipeline(
+        &self,
+        files: Files,
+        printer: Printer,
+    ) -> Result<Ceilings, Failure> {
         let pipeline_mb_per_second = match &self.limits_dir {
             Some(folder) => {
-                let report = measure(folder, &PipelineLoad::default(), printer).await?;
+                let load = PipelineLoad {
+                    files,
+                    ..PipelineLoad::default()
+                };
+                let report = measure(folder, &load, printer).await?;
                 Some(report.mb_per_second.median)
             }
             None => None,
@@ -90,22 +99,27 @@ impl Against {
     }
 
     /// Measures and prints what concerns rates from low ones to one that is too high.
-    pub(super) async fn rates(&self, printer: Printer) -> Result<Ceilings, Failure> {
+    pub(super) async fn rates(&self, files: Files, printer: Printer) -> Result<Ceilings, Failure> {
         Ok(Ceilings {
             sync_us: self.sync(printer)?.sync_us,
-            ..self.pipeline(printer).await?
+            ..self.pipeline(files, printer).await?
         })
     }
 
     /// Measures and prints what concerns producers and consumers at full speed.
-    pub(super) async fn both(&self, quic: bool, printer: Printer) -> Result<Ceilings, Failure> {
+    pub(super) async fn both(
+        &self,
+        files: Files,
+        quic: bool,
+        printer: Printer,
+    ) -> Result<Ceilings, Failure> {
         let loopback_bytes_per_second = match self.limits_dir {
             Some(_) => loopback(quic, printer).await?.loopback_bytes_per_second,
             None => None,
         };
         Ok(Ceilings {
             loopback_bytes_per_second,
-            ..self.pipeline(printer).await?
+            ..self.pipeline(files, printer).await?
         })
     }
 }

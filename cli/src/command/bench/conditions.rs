@@ -1,6 +1,7 @@
 //! Under which conditions a running cluster is measured, for the first line of a report: as much as
 //! the cluster shows and its user says, and no more.
 
+use highwater_bench::pipeline::Files;
 use highwater_client::{Admin, Broker, Client};
 
 use crate::cluster::{METRICS_CONFIG, is_here};
@@ -29,6 +30,14 @@ impl Conditions {
         let brokers = cluster.map_or_else(|_| Vec::new(), |cluster| cluster.brokers);
         let is_ours = self.durability.is_none() && is_highwater(&admin, &brokers).await;
         self.line(is_ours, nodes_here(&brokers).await)
+    }
+
+    /// Those of a bare path that the cluster is held against.
+    pub(super) fn files(&self) -> Files {
+        match self.files.as_deref() {
+            Some("steady") => Files::Steady,
+            _ => Files::Fresh,
+        }
     }
 
     fn line(&self, is_highwater: bool, nodes_here: Option<usize>) -> String {

@@ -37,9 +37,10 @@ impl Arguments {
             self.load.against.clone(),
             self.load.measured.cluster.is_quic(),
         );
+        let files = self.load.measured.conditions.files();
         let ceilings = match self.rate {
             Some(_) => against.sync(printer)?,
-            None => against.both(quic, printer).await?,
+            None => against.both(files, quic, printer).await?,
         };
         let cluster = self.load.measured.cluster.builder(false)?;
         let rate = self.rate;

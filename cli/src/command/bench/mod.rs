@@ -136,9 +136,9 @@ struct Load {
     /// Which topic; made if it is not there.
     #[arg(long, default_value = "bench", value_parser = topic_name)]
     topic: TopicName,
-    /// With how many partitions it is made.
-    #[arg(long, value_name = "N", default_value_t = 6)]
-    partitions: u32,
+    /// With how many partitions it is made [default: 6]. One that is there with another number is refused.
+    #[arg(long, value_name = "N")]
+    partitions: Option<u32>,
     /// The size of a record's value, in bytes; or the least and the most, as in 100-2000: then all
     /// sizes between come equally often.
     #[arg(long, value_name = "BYTES", default_value = "1024", value_parser = sizes)]
@@ -333,9 +333,10 @@ impl ProduceArguments {
     async fn run(self, printer: Printer) -> Result<(), Failure> {
         self.load.begin(printer).await?;
         let against = self.load.against.clone();
+        let files = self.load.measured.conditions.files();
         let ceilings = match self.rate {
             Some(_) => against.sync(printer)?,
-            None => against.pipeline(printer).await?,
+            None => against.pipeline(files, printer).await?,
         };
         let client = self.load.client().await?;
         let load = self.load.produce(self.producers, self.linger_ms, self.rate);
@@ -354,13 +355,27 @@ impl ProduceArguments {
     }
 }
 
-/// Makes a topic, where the cluster can; one that is there is as good.
-async fn create_topic(client: &Client, topic: &TopicName, partitions: u32) -> Result<(), Failure> {
+/// Of a topic that is made for a load, unless another number is given.
+const PARTITIONS: u32 = 6;
+
+/// Makes a topic, where the cluster can; one that is there is as good, unless it is not what was asked for.
+async fn create_topic(
+    client: &Client,
+    topic: &TopicName,
+    partitions: Option<u32>,
+) -> Result<(), Failure> {
     let admin = client.admin();
-    if admin.describe_topic(topic).await.is_ok() {
-        return Ok(());
+    if let Ok(there) = admin.describe_topic(topic).await {
+        let has = there.partition_count();
+        return match partitions {
+            Some(wanted) if wanted != has => Err(Failure::new(
+                Kind::Other,
+                format!("topic {topic} has {has} partitions, not {wanted}: name another --topic"),
+            )),
+            _ => Ok(()),
+        };
     }
-    let new = NewTopic::new(topic).partitions(partitions);
+    let new = NewTopic::new(topic).partitions(partitions.unwrap_or(PARTITIONS));
     match admin.create_topic(new).await {
         Err(AdminError::Refused {
             error: ErrorCode::TopicAlreadyExists,

@@ -45,7 +45,8 @@ pub(super) struct Arguments {
 impl Arguments {
     pub(super) async fn run(self, printer: Printer) -> Result<(), Failure> {
         let conditions = self.load.begin(printer).await?;
-        let ceilings = self.load.against.rates(printer).await?;
+        let files = self.load.measured.conditions.files();
+        let ceilings = self.load.against.rates(files, printer).await?;
         let client = self.load.client().await?;
         let disk = self.load.against.folder();
         let load = SweepLoad {

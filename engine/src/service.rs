@@ -84,8 +84,8 @@ pub enum Reach {
     Lost,
 }
 
-/// The largest message between services, in bytes: the state of the controller is the largest
-/// thing that they tell each other, and travels in pieces.
+/// The largest question between services, in bytes. An answer that gives a reason for each of its parts may
+/// be some times larger.
 pub const SERVICE_MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Where a service is: one on each shard of each node.
@@ -113,7 +113,7 @@ pub enum ServiceOutput {
     Message {
         /// Whom; another than this one.
         to: ServiceAddress,
-        /// What, at most [`SERVICE_MESSAGE_BYTES_MAX`] bytes.
+        /// What: see [`SERVICE_MESSAGE_BYTES_MAX`]. A small one may overtake a large one.
         message: Buffer,
     },
     /// Close a client's connection once what was answered before is sent.

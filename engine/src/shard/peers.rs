@@ -14,6 +14,9 @@ use crate::partition::PeerSend;
 use crate::peer::{self, Beats, Section};
 use crate::service::{Reach, Service, ServiceAddress};
 
+/// The largest message between services that travels with votes and beats, in bytes.
+const CONTROL_MESSAGE_BYTES_MAX: usize = 16 << 10;
+
 impl<S: Storage, V: Service> Shard<S, V> {
     pub(super) fn peer_up(
         &mut self,
@@ -300,11 +303,16 @@ impl<S: Storage, V: Service> Shard<S, V> {
             let to = to.shard;
             self.outputs.push_back(Output::ToShard { to, message });
         } else if let Some(session) = self.links.session(to.node) {
+            // Its size is a client's choice, and a control lane that overflows ends the link.
+            let lane = match message.len() <= CONTROL_MESSAGE_BYTES_MAX {
+                true => Lane::Control,
+                false => Lane::Bulk,
+            };
             let section = Section::Service {
                 to_shard: to.shard.0,
                 message,
             };
-            self.links.push(to.node, session, Lane::Control, &section);
+            self.links.push(to.node, session, lane, &section);
         }
     }
 

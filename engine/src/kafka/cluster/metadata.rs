@@ -109,11 +109,11 @@ impl MetadataJob {
                 .collect(),
             Some(topics) => {
                 // Each once: a request that repeats a large topic's name would become a response
-                // of gigabytes.
+                // of gigabytes. An id beside a name is not looked at.
                 let mut seen = BTreeSet::new();
                 let topics = topics.iter();
                 topics
-                    .filter(|topic| seen.insert((&topic.name, topic.topic_id)))
+                    .filter(|topic| seen.insert(topic.name.as_ref().ok_or(topic.topic_id)))
                     .map(|topic| self.describe_asked(topic, view))
                     .collect()
             }

@@ -295,6 +295,7 @@ impl Nodes {
                     .iter()
                     .flat_map(|chunk| chunk.iter().copied())
                     .collect();
+                assert!(lane != crate::Lane::Control || bytes.len() < 1 << 20);
                 let bytes = Buffer::from(bytes);
                 if let Some(front) = self.nodes.get_mut(&to).unwrap().shards.first_mut() {
                     front.push(Input::PeerFrame {

@@ -18,6 +18,9 @@ const LOST_AFTER: Duration = Duration::from_secs(2);
 /// How many questions wait at most.
 const ASKS_MAX: usize = 4_096;
 
+/// How many bytes of clients' requests wait at most. Decoded they take ten times that, beside the budget.
+const REQUEST_BYTES_MAX: usize = 2 << 20;
+
 /// A question's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::kafka::cluster) struct AskId(pub(in crate::kafka) u64);
@@ -94,7 +97,12 @@ impl Asks {
         repeat: Repeat,
         deadline: Duration,
     ) -> Option<AskId> {
-        if self.asked.len() == ASKS_MAX {
+        let all = self.asked.values().map(|it| &it.what).chain([&what]);
+        let bytes = all.map(|it| match it {
+            What::Request(frame) => frame.len(),
+            What::Register(_) | What::ProducerIds => 0,
+        });
+        if self.asked.len() == ASKS_MAX || bytes.sum::<usize>() > REQUEST_BYTES_MAX {
             return None;
         }
         self.last += 1;
@@ -341,6 +349,15 @@ mod tests {
             again[..],
             [AskOutput::Local(_, What::ProducerIds)]
         ));
+    }
+
+    #[test]
+    fn the_bytes_of_requests_are_bounded_and_keep_no_other_question_out() {
+        let mut asks = Asks::new(1);
+        let request = |bytes| What::Request(vec![0; bytes].into());
+        let questions = [request(REQUEST_BYTES_MAX), request(1), What::ProducerIds];
+        let taken = questions.map(|it| asks.ask(ms(0), it, Repeat::Never, ms(1)).is_some());
+        assert_eq!(taken, [true, false, true]);
     }
 
     #[test]

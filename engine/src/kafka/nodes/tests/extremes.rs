@@ -38,3 +38,31 @@ fn the_longest_string_in_any_place_is_refused_with_an_answer() {
     let delete = DeleteTopicsRequest::default().with_topic_names(vec![name(long)]);
     assert_ne!(nodes.ask(client, &delete, 3).responses[0].error_code, 0);
 }
+
+#[test]
+fn a_topic_is_described_once_whatever_ids_come_with_its_name() {
+    let mut nodes = Nodes::single();
+    let client = nodes.connect(1, 0);
+    let mut request = metadata(&["t"; 3]);
+    for (topic, id) in request.topics.iter_mut().flatten().zip(1..) {
+        topic.topic_id = Uuid::from_u128(id);
+    }
+    assert_eq!(nodes.ask(client, &request, 12).topics.len(), 1);
+}
+
+/// The nodes assert that frames on the lane of votes and beats are small.
+#[test]
+fn megabytes_for_the_controller_go_beside_the_beats() {
+    let mut nodes = Nodes::new(Shape {
+        nodes: 3,
+        shards: 1,
+        auto_create: false,
+    });
+    let topics = (0..30_000).map(|it| CreatableTopic::default().with_name(name(&format!("!{it}"))));
+    let create = CreateTopicsRequest::default().with_topics(topics.collect());
+    for node in 1..=3 {
+        let client = nodes.connect(node, 0);
+        let code = nodes.ask(client, &create, 7).topics[0].error_code;
+        assert_eq!(code, ErrorCode::InvalidTopicException.code());
+    }
+}

@@ -165,10 +165,13 @@ impl Consumer {
         partition: TopicPartition,
         start: StartAt,
     ) -> Result<(), ConsumeError> {
-        let mut topic = self.cluster.topic(&partition.topic).await?;
-        if !topic.partitions.contains_key(&partition.partition) {
-            topic = self.cluster.fetch_topic(&partition.topic).await?;
-        }
+        // What the client remembers may be of an earlier topic of that name.
+        let is_read = self.assigned().any(|it| it.topic == partition.topic);
+        let known = self.cluster.metadata().topic(&partition.topic).cloned();
+        let topic = match known {
+            Some(it) if is_read && it.partitions.contains_key(&partition.partition) => it,
+            _ => self.cluster.fetch_topic(&partition.topic).await?,
+        };
         if !topic.partitions.contains_key(&partition.partition) {
             return Err(ConsumeError::Metadata(MetadataError::UnknownPartition {
                 topic: partition.topic.to_string(),

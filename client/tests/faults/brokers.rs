@@ -85,7 +85,14 @@ async fn a_topic_that_is_made_anew_has_its_own_partitions() {
         .unwrap();
     assert_eq!(consumer.assigned().count(), 3);
     make_anew(&cluster, &client, 4).await;
-    send_numbers(&client.producer().build(), 4, 3..4).await;
+    for delivery in send_numbers(&client.producer().build(), 4, 3..4).await {
+        delivery.await.unwrap();
+    }
+    make_anew(&cluster, &other, 1).await;
+    let mut late = client.consumer().build();
+    late.assign(partition(3), StartAt::Earliest)
+        .await
+        .unwrap_err();
 }
 
 #[tokio::test]

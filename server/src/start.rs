@@ -266,6 +266,13 @@ fn admission_limits(config: &Config) -> AdmissionLimits {
     }
 }
 
+/// How many sealed files a shard keeps open for readers, where the process may open `files`. Each may take two, and
+/// all together a quarter: a replay must not leave the logs without any for their next files.
+fn sealed_files_max(files: usize, shards: u16) -> usize {
+    let of_process = StoreConfig::default().open_files_max.min(files / 8);
+    (of_process / usize::from(shards)).max(1)
+}
+
 fn open_files_max() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     limit.map_or(usize::MAX, |limit| {
@@ -612,6 +619,7 @@ fn open_store(
         tail_cache_bytes: per_shard(config.limits.tail_cache()),
         tail_cache_idle: config.limits.release_after(),
         map_sealed: config.node.map_sealed,
+        open_files_max: sealed_files_max(open_files_max(), shards),
         replay_bytes_per_second: config.node.replay_bytes_per_second,
         recycle_bytes: config.node.recycle_bytes / u64::from(shards),
         scrub_bytes_per_second: config

@@ -112,6 +112,6 @@ impl Default for GroupConfig {
 pub struct Retention {
     /// The oldest file goes if the others have so many bytes of frames, as with Kafka's `retention.bytes`.
     pub bytes: Option<u64>,
-    /// The age of a file's largest timestamp above which it goes, in milliseconds.
+    /// The age of a file's largest timestamp above which it goes, in milliseconds; if it is not sealed, of its last append.
     pub age_ms: Option<u64>,
 }

@@ -106,6 +106,8 @@ pub struct Store<S> {
     expiring: BTreeSet<(Duration, GroupId)>,
     /// Counts reads, to find the file that was read least recently.
     read_clock: u64,
+    /// No more sealed files than this are open or mapped.
+    open_files_at_most: usize,
     room: Room,
     writes_in_flight: u32,
     /// Groups whose next write waits for those to be fewer, each once.

@@ -10,7 +10,7 @@
 //!
 //! # async fn embed() -> Result<(), Box<dyn std::error::Error>> {
 //! let node = Node::start(Config::read(Path::new("cluster/node-0/highwater.toml"))?)?;
-//! node.ensure_topic("events", 1, &[]).await?;
+//! node.ensure_topic("events", 1, &[("retention.ms", "-1")]).await?;
 //! let events = TopicPartition::new("events", 0)?;
 //!
 //! let mut follow = node.follow(events.clone(), highwater::Offset::ZERO);

@@ -423,6 +423,10 @@ impl Partition {
 
     /// A batch found by its time, if it is committed.
     pub(super) fn timestamp_found(&self, found: Option<TimestampOffset>) -> Outcome {
+        let found = found.map(|found| TimestampOffset {
+            offset: found.offset.max(self.log_start_offset),
+            ..found
+        });
         let found = found.filter(|found| found.offset < self.positions.high_watermark());
         let term = found.and_then(|it| self.raft.term_at(positions::index_from_log(it.index)));
         Outcome::Listed {

@@ -7,12 +7,13 @@ use crate::entry::EntryKind;
 use crate::error::ReadError;
 use crate::event::{Event, Lookup, TimestampOffset};
 use crate::group::Group;
+use crate::group::segment::Segment;
 use crate::ids::{GroupId, LogIndex, Sequence, Term, Ticket};
 use crate::scan::timestamp_of;
 use crate::storage::Storage;
 
 impl<S: Storage> Store<S> {
-    /// The first batch whose largest timestamp is at or above `timestamp`; nothing if all are
+    /// The first batch from the log start on whose largest timestamp is at or above `timestamp`; nothing if all are
     /// older.
     ///
     /// # Errors
@@ -59,7 +60,7 @@ impl<S: Storage> Store<S> {
     }
 
     /// The batch with the largest timestamp. For entries that were sealed by an earlier life it
-    /// is known only to the nearest point of the file's index.
+    /// is known only to the nearest point of the file's index. In a file that the log starts amid, it may lie before the start.
     ///
     /// # Errors
     ///
@@ -69,6 +70,7 @@ impl<S: Storage> Store<S> {
         let in_files = state
             .segments
             .iter()
+            .filter(|segment| has_records(state, segment))
             .flat_map(|segment| segment.points.largest());
         let staged = state
             .cache
@@ -130,18 +132,22 @@ fn file_with(state: &Group, timestamp: i64, behind: Option<Sequence>) -> Option<
     let mut files = state.segments.iter().filter(|segment| {
         let later = behind.is_none_or(|behind| segment.sequence > behind);
         let synced = segment.start.before.index < state.synced;
-        later && synced && !segment.points.as_slice().is_empty()
+        later && synced && has_records(state, segment) && !segment.points.as_slice().is_empty()
     });
     let found = files.find(|segment| segment.points.largest_timestamp() >= timestamp);
     found.map(|segment| segment.sequence)
 }
 
+/// Whether a file has any from the log start on.
+fn has_records(state: &Group, segment: &Segment) -> bool {
+    segment.start.offset.max(state.log_start_offset) < segment.end.offset
+}
+
 /// The first batch in memory at or above a timestamp.
 fn in_cache(state: &Group, timestamp: i64) -> Option<TimestampOffset> {
-    let batches = state
-        .cache
-        .iter()
-        .filter(|entry| entry.kind == EntryKind::Data);
+    let batches = state.cache.iter().filter(|entry| {
+        entry.kind == EntryKind::Data && entry.end_offset() > state.log_start_offset
+    });
     let mut found = batches.filter_map(|entry| {
         let largest = timestamp_of(entry.kind, &entry.body, entry.append_time);
         (largest >= timestamp).then_some(TimestampOffset {

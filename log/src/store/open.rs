@@ -132,6 +132,7 @@ impl<S: Storage> Store<S> {
             damaged,
             scrub: Scrub::default(),
             read_clock: 0,
+            open_files_at_most: 0,
             room: Room::default(),
             writes_in_flight: 0,
             queued: VecDeque::new(),

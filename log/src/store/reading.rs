@@ -221,7 +221,8 @@ impl<S: Storage> Store<S> {
             .find(|segment| segment.sequence == sequence);
         let segment = segment.expect("the caller chose one of the group's files");
         let point = segment.points.for_timestamp(timestamp);
-        let position = point.map(|point| point.position);
+        let start = segment.points.for_offset(state.log_start_offset);
+        let position = point.into_iter().chain(start).map(|it| it.position).max();
         let goal = Goal::Timestamp(timestamp);
         let job = new_job(state, segment, ticket, goal, Begin::AtOnce, position);
         self.start_read(job);
@@ -386,7 +387,7 @@ impl<S: Storage> Store<S> {
         };
         let parsed = match job.goal {
             Goal::Entries { from, max_bytes } => walk.entries(from, max_bytes),
-            Goal::Timestamp(timestamp) => walk.timestamp(timestamp),
+            Goal::Timestamp(timestamp) => walk.timestamp(timestamp, state.log_start_offset),
         };
         let position = walk.position;
         job.bad_at = walk.bad_at;
@@ -535,17 +536,21 @@ impl<S: Storage> Store<S> {
         jobs.any(|job| (job.group, job.sequence) == (group, sequence))
     }
 
-    /// Lets go of the sealed files that were read least recently, if too many are open.
+    /// Lets go of the sealed files that were read least recently, if too many are open. To know that
+    /// takes a look at every file of every group, so room is made for many at a time.
     fn limit_open_files(&mut self) {
+        let most = self.config.open_files_max;
+        self.open_files_at_most += 1;
+        if self.open_files_at_most <= most {
+            return;
+        }
         let sealed = self.groups.values().flat_map(|group| &group.segments);
         let open = sealed.filter(|segment| is_open(segment));
         let mut open: Vec<(u64, GroupId, Sequence)> = open
             .map(|segment| (segment.last_read, segment.group, segment.sequence))
             .collect();
-        let surplus = open.len().saturating_sub(self.config.open_files_max);
-        if surplus == 0 {
-            return;
-        }
+        self.open_files_at_most = open.len().min(most - most / 8);
+        let surplus = open.len() - self.open_files_at_most;
         open.sort_unstable();
         for (_, group, sequence) in open.into_iter().take(surplus) {
             let state = self.groups.get_mut(&group).expect("it was just listed");

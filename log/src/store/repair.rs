@@ -316,6 +316,9 @@ impl<S: Storage> Store<S> {
         if is_as_it_was {
             let segment = state.segment_mut(sequence).expect("it was just there");
             segment.reach(end);
+            if !is_gone {
+                job.points().for_each(|it| segment.points.mend(it));
+            }
             for (before, filled) in job.filled() {
                 state.marks.fill(before, filled);
             }

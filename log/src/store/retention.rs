@@ -12,7 +12,8 @@ use crate::storage::Storage;
 
 impl<S: Storage> Store<S> {
     /// Where the log should start by these settings, if that is later than now: the offset of
-    /// the first file to be kept. Only sealed files go, and only whole.
+    /// the first file to be kept. Files count whole. One that is not sealed counts only when nothing was
+    /// appended to it for longer than the age, and stays on the disk.
     ///
     /// The owner decides: it has the move committed, then calls
     /// [`set_log_start`](Store::set_log_start). `wall_ms` is the time in milliseconds since the
@@ -28,13 +29,14 @@ impl<S: Storage> Store<S> {
         let state = self.group(group).ok()?;
         let mut left: u64 = state.segments.iter().map(bytes_of).sum();
         let mut start = None;
-        for segment in state
-            .segments
-            .iter()
-            .take_while(|it| it.state == SegmentState::Sealed)
-        {
+        for segment in &state.segments {
+            let is_sealed = segment.state == SegmentState::Sealed;
+            // Nobody knows how old a hole is.
+            if !is_sealed && state.record.quarantine.is_some() {
+                break;
+            }
             left -= bytes_of(segment);
-            let too_many = retention.bytes.is_some_and(|bytes| left >= bytes);
+            let too_many = is_sealed && retention.bytes.is_some_and(|bytes| left >= bytes);
             let too_old = retention
                 .age_ms
                 .is_some_and(|age| is_older(segment, age, wall_ms));
@@ -107,7 +109,10 @@ fn bytes_of(segment: &Segment) -> u64 {
 
 fn is_older(segment: &Segment, age_ms: u64, wall_ms: i64) -> bool {
     let appended = i64::from(segment.points.largest_append_time()) * 1_000 + 999;
-    let newest = segment.points.largest_timestamp().min(appended);
+    let newest = match segment.state {
+        SegmentState::Sealed => segment.points.largest_timestamp().min(appended),
+        SegmentState::Active | SegmentState::Closed => appended,
+    };
     let age = wall_ms.saturating_sub(newest);
     u64::try_from(age).is_ok_and(|age| age > age_ms)
 }

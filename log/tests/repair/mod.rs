@@ -629,3 +629,26 @@ fn a_thousand_flipped_bits_are_found_and_mended() {
     }
     assert!(mended > 100, "{mended} entries were mended");
 }
+
+/// Entry n was appended in second n.
+#[test]
+fn a_mended_file_is_as_young_as_what_was_filled_in() {
+    let healthy = one_file();
+    let disk = healthy.fork();
+    let (mut node, _) = open_disk(&disk);
+    node.append(GROUP, 2, 1);
+    node.idle();
+    drop(node);
+    for index in [3, 19, 20] {
+        rot(&disk, index, Rot::Header);
+    }
+    let (mut node, _) = open_disk(&disk);
+    let retention = highwater_log::Retention {
+        bytes: None,
+        age_ms: Some(0),
+    };
+    assert_eq!(node.store.retention_start(GROUP, &retention, 20_000), None);
+    assert_eq!(repair(&mut node, &healthy), []);
+    let goes_at = |ms| node.store.retention_start(GROUP, &retention, ms).is_some();
+    assert_eq!([20_000, 21_000].map(goes_at), [false, true]);
+}

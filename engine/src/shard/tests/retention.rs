@@ -5,8 +5,8 @@ use std::time::Duration;
 use highwater_record::Offset;
 
 use super::cluster::{Cluster, batch_at};
-use super::produce;
-use crate::ops::{GroupConfig, Op, Produce};
+use super::{list, produce};
+use crate::ops::{GroupConfig, OffsetSpec, Op, Outcome, Produce};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -156,4 +156,84 @@ fn planted_clocks_are_believed() {
     is_found(Mutant::RetentionBelievesClock, ahead);
     is_found(Mutant::StartBelievesClock, restarted);
     is_found(Mutant::StampsGoBack, behind);
+}
+
+#[test]
+fn the_last_records_of_an_idle_partition_grow_old_too() {
+    let mut cluster = filled(3 * MINUTE);
+    cluster.run(8 * MINUTE);
+    for number in 1..=3 {
+        assert_eq!(cluster.status(number).log_start_offset, Offset(40));
+    }
+    let last = cluster.status(1).last_index;
+    cluster.run(4 * MINUTE);
+    assert_eq!(cluster.status(1).last_index, last, "it is said once");
+    cluster.ask(1, produce("new")).unwrap().unwrap();
+    cluster.run(2 * MINUTE);
+    assert_eq!(cluster.status(1).log_start_offset, Offset(40));
+}
+
+/// Who loads history has its retention to read it, at least where it fills no file.
+#[test]
+fn old_timestamps_do_not_empty_the_file_that_is_being_written() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.configure(GroupConfig {
+        retention_ms: Some(180_000),
+        ..GroupConfig::default()
+    });
+    cluster.run(4 * MINUTE);
+    produce_at(&mut cluster, 1);
+    cluster.run(2 * MINUTE);
+    assert!(is_whole(&cluster));
+}
+
+fn produce_at(cluster: &mut Cluster, timestamp: i64) {
+    let batches = vec![batch_at(timestamp, "x")];
+    cluster
+        .ask(1, Op::Produce(Produce { batches }))
+        .unwrap()
+        .unwrap();
+}
+
+fn listed(cluster: &mut Cluster, leader: u32, spec: OffsetSpec) -> Option<u64> {
+    match cluster.ask(leader, list(spec)) {
+        Some(Ok(Outcome::Listed { offset, .. })) => offset.map(|it| it.0),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A consumer that is sent there is out of range, and by default skips to the end.
+#[test]
+fn no_time_leads_to_what_was_removed() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    for timestamp in [90, 10, 20, 30] {
+        produce_at(&mut cluster, timestamp);
+    }
+    let before = Some(Offset(1));
+    cluster
+        .ask(1, Op::DeleteRecords { before })
+        .unwrap()
+        .unwrap();
+    for (time, offset) in [(0, Some(1)), (25, Some(3)), (50, None)] {
+        assert_eq!(listed(&mut cluster, 1, OffsetSpec::Timestamp(time)), offset);
+    }
+    assert!(listed(&mut cluster, 1, OffsetSpec::MaxTimestamp) >= Some(1));
+}
+
+#[test]
+fn an_election_is_not_the_latest_record() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    for timestamp in [10, 90, 20] {
+        produce_at(&mut cluster, timestamp);
+    }
+    (1..=3).for_each(|number| cluster.restart(number));
+    cluster.run(MINUTE);
+    let leader = cluster.status(1).leader.unwrap().0;
+    assert_eq!(
+        listed(&mut cluster, leader, OffsetSpec::MaxTimestamp),
+        Some(1)
+    );
 }

@@ -1,6 +1,6 @@
 //! From bytes of a file to verified entries.
 
-use highwater_record::Buffer;
+use highwater_record::{Buffer, Offset};
 
 use super::{to_usize, u64_of};
 use crate::entry::{Entry, EntryKind};
@@ -61,7 +61,7 @@ impl Walk<'_> {
         }
     }
 
-    pub(super) fn timestamp(&mut self, timestamp: i64) -> Walked {
+    pub(super) fn timestamp(&mut self, timestamp: i64, log_start: Offset) -> Walked {
         loop {
             let Some(header) = self.header() else {
                 return Walked::Needs(HEADER_LEN);
@@ -80,7 +80,8 @@ impl Walk<'_> {
                     return Walked::Bad(header.index);
                 };
                 let found = timestamp_of(kind, body, header.append_time);
-                if kind == EntryKind::Data && found >= timestamp {
+                let end = header.base_offset.advance(header.offset_span.into());
+                if kind == EntryKind::Data && found >= timestamp && end > log_start {
                     return Walked::Timestamp(Some(TimestampOffset {
                         index: header.index,
                         offset: header.base_offset,

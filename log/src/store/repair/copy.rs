@@ -116,9 +116,9 @@ impl Copying {
         fillers.map(|filler| (&filler.gap().before, filler.filled()))
     }
 
-    /// Where what filled the first gap lies.
-    pub(super) fn points(&self) -> Option<&Points> {
-        Some(self.fillers.first()?.points())
+    /// Where what filled each gap lies.
+    pub(super) fn points(&self) -> impl Iterator<Item = &Points> {
+        self.fillers.iter().map(Filler::points)
     }
 
     /// Whether more was supplied than the copy has room for; then, how long it is at least.

@@ -237,7 +237,7 @@ impl RepairJob {
     /// The file that was made, as the group has it from now on.
     pub(super) fn made(&self) -> Segment {
         let copying = self.copying.as_ref();
-        let points = copying.and_then(Copying::points);
+        let points = copying.and_then(|it| it.points().next());
         Segment {
             group: self.group,
             sequence: self.sequence,
@@ -315,6 +315,12 @@ impl RepairJob {
     pub(super) fn filled(&self) -> impl Iterator<Item = (&Position, &[Position])> {
         let copying = self.copying.iter().filter(|_| self.footer.is_none());
         copying.flat_map(Copying::filled)
+    }
+
+    /// Where what filled each gap lies, unless a footer has said so all along.
+    pub(super) fn points(&self) -> impl Iterator<Item = &Points> {
+        let copying = self.copying.iter().filter(|_| self.footer.is_none());
+        copying.flat_map(Copying::points)
     }
 
     /// The terms that begin in what was filled in.

@@ -10,7 +10,8 @@ use highwater_record::{Buffer, Offset, crc32c};
 use crate::entry::{EntryKind, Position, Replayed};
 use crate::format::begin::Begin;
 use crate::format::frame::{
-    FRAME_ALIGN, FrameHeader, FrameKind, HEADER_LEN, header_with_any_salt, header_with_salt,
+    FRAME_ALIGN, FrameHeader, FrameKind, HEADER_LEN, has_salt, header_with_any_salt,
+    header_with_salt,
 };
 use crate::format::{BLOCK, FormatFault};
 use crate::ids::GroupId;
@@ -277,8 +278,10 @@ impl<'a, R: ReadAt> Scanner<'a, R> {
         let Some(bytes) = self.window.get(at, HEADER_LEN)?.first_chunk::<HEADER_LEN>() else {
             return Ok(None);
         };
-        let header = newer_is_an_error(FrameHeader::decode(bytes))?;
-        Ok(header.filter(|header| header.salt == self.of.salt))
+        match has_salt(bytes, self.of.salt) {
+            true => newer_is_an_error(FrameHeader::decode(bytes)),
+            false => Ok(None),
+        }
     }
 
     /// What `read` makes of the body of the frame at `at`, if it and the zeros behind it hold.

@@ -8,6 +8,7 @@ mod corruption;
 mod crash;
 mod crash_images;
 mod crash_table;
+mod forgery;
 mod growth;
 mod inspect;
 mod next_write;

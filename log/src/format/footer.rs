@@ -342,6 +342,10 @@ impl Trailer {
         if bytes[4..8] != MAGIC || !front_crc_holds(bytes) {
             return Err(FormatFault::Bad);
         }
+        // A producer's bytes may end a file that is not sealed, and claim any version.
+        if bytes[24..32] != of.salt.to_le_bytes() {
+            return Err(FormatFault::Bad);
+        }
         let version = u16::from_le_bytes([bytes[8], bytes[9]]);
         check_version(version, FOOTER_VERSION)?;
         Trailer::fields(bytes, version, of).ok_or(FormatFault::Bad)

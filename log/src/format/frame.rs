@@ -288,11 +288,15 @@ pub const fn frame_len(body_len: usize) -> usize {
 /// bad frame looks for at every 8-byte position.
 #[must_use]
 pub fn header_with_salt(bytes: &[u8; HEADER_LEN], salt: u64) -> Option<FrameHeader> {
-    let field = bytes[SALT_AT..].first_chunk::<8>()?;
-    if u64::from_le_bytes(*field) != salt && !mutant!(SaltUnchecked) {
+    if !has_salt(bytes, salt) && !mutant!(SaltUnchecked) {
         return None;
     }
     FrameHeader::decode(bytes).ok()
+}
+
+/// Without the file's salt not even a version is believed: a recycled file has producers' bytes anywhere.
+pub(crate) fn has_salt(bytes: &[u8; HEADER_LEN], salt: u64) -> bool {
+    bytes[SALT_AT..].starts_with(&salt.to_le_bytes())
 }
 
 /// Any header at the front of `bytes`, whatever its salt: asked for a file whose identity, and

@@ -22,6 +22,10 @@ const TERM: Term = Term(1);
 /// How much time passes between two calls, as the store sees it: it has no clock here.
 const TICK: Duration = Duration::from_millis(1);
 
+/// What records leave of the memory, in bytes: only a write frees them, and it needs a buffer. Large ones
+/// are written from where they lie.
+const WRITE_ROOM_BYTES: usize = 128 << 10;
+
 /// A write-ahead log: records in, durable after [`sync`](Wal::sync), in order out.
 ///
 /// One [`Store`] with one group, and nobody to agree with. Every record is durable or not as a
@@ -137,9 +141,12 @@ impl<S: Storage> Wal<S> {
     pub fn open(mut storage: S, pool: BufferPool, seed: u64) -> Result<Wal<S>, WalError> {
         let expected = Expected::default();
         let directory = Directory::open(&mut storage, &expected, 1, JOURNAL_HALF_BYTES)?;
+        let usual = StoreConfig::default();
         let config = StoreConfig {
             seed,
-            ..StoreConfig::default()
+            // It gives way to writes, but not to appends and reads.
+            tail_cache_bytes: usual.tail_cache_bytes.min(pool.budget().limit() / 4),
+            ..usual
         };
         let groups = [GROUP];
         let forget = |group: &mut RecoveredGroup| group.replay.clear();
@@ -202,6 +209,7 @@ impl<S: Storage> Wal<S> {
             }));
         }
         let mut body: BufferMut = self.pool.get(record.len())?;
+        drop(self.pool.budget().charge(WRITE_ROOM_BYTES)?);
         body.extend_from_slice(record);
         let entry = NewEntry {
             id: EntryId {
@@ -260,7 +268,11 @@ impl<S: Storage> Wal<S> {
             return Ok(entries);
         }
         loop {
-            self.turn()?;
+            match self.turn() {
+                // That is said to who syncs. A read that was left would answer the next one.
+                Ok(()) | Err(WalError::NoSpace) => {}
+                Err(error) => return Err(error),
+            }
             let done = self
                 .events
                 .iter()
@@ -303,8 +315,10 @@ impl<S: Storage> Wal<S> {
     ///
     /// As [`sync`](Wal::sync).
     pub fn forget_before(&mut self, index: LogIndex) -> Result<(), WalError> {
-        self.sync()?;
         let offset = Offset(index.0.saturating_sub(1));
+        // First what is sealed already, since the sync may need its room.
+        self.store.set_log_start(GROUP, offset)?;
+        self.sync()?;
         self.store.set_log_start(GROUP, offset)?;
         self.settle()
     }
@@ -487,6 +501,55 @@ mod tests {
         let last = wal.last().0;
         wal.sync().unwrap();
         check(&mut wal, 1, last);
+    }
+
+    #[test]
+    fn what_has_filled_the_memory_can_be_synced_and_read() {
+        let pool = BufferPool::new(Budget::new(8 << 20), 4096);
+        let mut wal = Wal::create(MemoryStorage::new(&MemoryDisk::new()), pool, 1).unwrap();
+        for bytes in [10, 60_000, 1 << 20, 10, 4 << 20] {
+            let record = vec![1; bytes];
+            wal.append(&record).unwrap();
+            while wal.append(&record).is_ok() {}
+            (0..10_000).for_each(|_| wal.turn().unwrap());
+            assert_eq!(wal.persisted, wal.last_write, "records of {bytes} bytes");
+            wal.read(LogIndex(1), 1 << 20).unwrap();
+        }
+    }
+
+    /// With many files, none of whose records is in memory.
+    fn on_a_full_disk() -> Wal<MemoryStorage> {
+        let disk = MemoryDisk::new();
+        let config = GroupConfig {
+            segment_bytes: 64 << 10,
+            ..GroupConfig::default()
+        };
+        let mut wal = Wal::create(MemoryStorage::new(&disk), pool(), 1).unwrap();
+        wal.configure(config).unwrap();
+        (1..=500).for_each(|number| _ = wal.append(&record(number)).unwrap());
+        wal.rest().unwrap();
+        drop(wal);
+        let mut wal = Wal::open(MemoryStorage::new(&disk), pool(), 2).unwrap();
+        wal.configure(config).unwrap();
+        disk.set_capacity(1 << 40);
+        disk.set_capacity((1 << 40) - disk.available());
+        wal.append(&record(501)).unwrap();
+        assert!(matches!(wal.sync(), Err(WalError::NoSpace)));
+        wal
+    }
+
+    #[test]
+    fn a_full_disk_does_not_disturb_reads() {
+        let mut wal = on_a_full_disk();
+        (0..20).for_each(|_| check(&mut wal, 1, 501));
+    }
+
+    #[test]
+    fn forgetting_frees_a_full_disk() {
+        let mut wal = on_a_full_disk();
+        wal.forget_before(LogIndex(400)).unwrap();
+        wal.sync().unwrap();
+        check(&mut wal, 400, 501);
     }
 
     #[test]

@@ -17,9 +17,6 @@ use super::{Completion, Counters, Op, OpenError, Storage, Token};
 /// file systems merge those that wait together, so a few more threads than cores pay.
 const SHORT_THREADS: usize = 4;
 
-/// Threads that zero files and populate mappings.
-const LONG_THREADS: usize = 1;
-
 /// A storage of plain system calls on worker threads.
 ///
 /// A write is a `pwrite` and an `fdatasync`, past the page cache where the file system takes
@@ -59,7 +56,7 @@ impl PortableStorage {
     ) -> Result<Self, OpenError> {
         let front = Front::new(directory, pool, direct)?;
         let wake = Arc::new(Wake::new().map_err(OpenError::resources("eventfd"))?);
-        let workers = Workers::start(&front.system, &wake, SHORT_THREADS, LONG_THREADS)
+        let workers = Workers::start(&front.system, &wake, SHORT_THREADS)
             .map_err(OpenError::resources("thread"))?;
         Ok(Self {
             front,

@@ -153,18 +153,28 @@ pub(super) enum Call {
     Space,
 }
 
+/// Calls that may keep each other waiting.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Lane {
+    /// They take about a disk access.
+    Short,
+    /// As long as a whole file takes to write, and an append may wait for that.
+    Zeros,
+    /// As long as consumers like.
+    Mappings,
+}
+
 impl Call {
-    /// Whether it may take as long as a whole file takes to write or read, and so must not
-    /// keep the others waiting.
-    pub(super) fn is_long(&self) -> bool {
-        matches!(
-            self,
+    pub(super) fn lane(&self) -> Lane {
+        match self {
             Self::Create {
                 preparation: Preparation::Zero,
                 ..
-            } | Self::Zero { .. }
-                | Self::Populate { .. }
-        )
+            }
+            | Self::Zero { .. } => Lane::Zeros,
+            Self::Populate { .. } => Lane::Mappings,
+            _ => Lane::Short,
+        }
     }
 }
 

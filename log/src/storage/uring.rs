@@ -49,9 +49,6 @@ const RETRIES_MAX: u32 = 1000;
 /// together when thousands of partitions get their first files.
 const SHORT_THREADS: usize = 16;
 
-/// Threads that zero files and populate mappings.
-const LONG_THREADS: usize = 1;
-
 /// A storage on io_uring.
 ///
 /// It stays on the thread that made it: the ring takes submissions of one thread only, which
@@ -83,7 +80,7 @@ impl UringStorage {
         let front = Front::new(directory.clone(), pool, true)?;
         let wake = Arc::new(Wake::new().map_err(OpenError::resources("eventfd"))?);
         let ring = Ring::new(directory, &wake)?;
-        let workers = Workers::start(&front.system, &wake, SHORT_THREADS, LONG_THREADS)
+        let workers = Workers::start(&front.system, &wake, SHORT_THREADS)
             .map_err(OpenError::resources("thread"))?;
         let queued = VecDeque::new();
         Ok(Self {

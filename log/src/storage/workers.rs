@@ -27,15 +27,14 @@ pub(super) struct Finished {
     pub(super) result: Result<Answer, StorageError>,
 }
 
-/// Worker threads in two lanes, so that a file that is zeroed does not keep a write waiting.
+/// Worker threads in [lanes](super::system::Lane), so that what takes long does not keep a write waiting.
 ///
 /// The queues are bounded by what their owner admits
 /// ([`IN_FLIGHT_MAX`](super::IN_FLIGHT_MAX)). Dropping this joins the threads; calls that were
 /// not begun by then are not made.
 #[derive(Debug)]
 pub(super) struct Workers {
-    short: Option<Sender<Job>>,
-    long: Option<Sender<Job>>,
+    lanes: Vec<Sender<Job>>,
     finished: Receiver<Finished>,
     stopping: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
@@ -52,8 +51,7 @@ struct Bench {
 }
 
 impl Workers {
-    /// Starts `short` threads for calls that take about a disk access, and `long` for those
-    /// that write or read whole files.
+    /// Starts `short` threads for calls that take about a disk access, and one for each other lane.
     ///
     /// # Errors
     ///
@@ -62,33 +60,25 @@ impl Workers {
         system: &Arc<System>,
         wake: &Arc<Wake>,
         short: usize,
-        long: usize,
     ) -> std::io::Result<Self> {
-        assert!(short > 0 && long > 0, "both lanes need a thread");
+        assert!(short > 0, "each lane needs a thread");
         let (finished, from_workers) = unbounded();
-        let (short_jobs, short_queue) = unbounded();
-        let (long_jobs, long_queue) = unbounded();
-        let stopping = Arc::new(AtomicBool::new(false));
         let mut workers = Self {
-            short: Some(short_jobs),
-            long: Some(long_jobs),
+            lanes: Vec::new(),
             finished: from_workers,
-            stopping: stopping.clone(),
-            threads: Vec::with_capacity(short + long),
+            stopping: Arc::new(AtomicBool::new(false)),
+            threads: Vec::new(),
         };
-        let bench = |jobs| Bench {
-            jobs,
-            finished: finished.clone(),
-            stopping: stopping.clone(),
-            system: system.clone(),
-            wake: wake.clone(),
-        };
-        let (short_bench, long_bench) = (bench(short_queue), bench(long_queue));
-        let lanes = [
-            ("disk", short, short_bench),
-            ("disk-long", long, long_bench),
-        ];
-        for (name, count, bench) in lanes {
+        for (name, count) in [("disk", short), ("disk-zeros", 1), ("disk-maps", 1)] {
+            let (lane, jobs) = unbounded();
+            workers.lanes.push(lane);
+            let bench = Bench {
+                jobs,
+                finished: finished.clone(),
+                stopping: workers.stopping.clone(),
+                system: system.clone(),
+                wake: wake.clone(),
+            };
             for _ in 0..count {
                 // If this fails, dropping `workers` ends those that run.
                 workers.threads.push(spawn(name, bench.clone())?);
@@ -98,14 +88,7 @@ impl Workers {
     }
 
     pub(super) fn send(&self, job: Job) {
-        let lane = if job.call.is_long() {
-            &self.long
-        } else {
-            &self.short
-        };
-        let lane = lane
-            .as_ref()
-            .expect("the lanes are open until this is dropped");
+        let lane = &self.lanes[job.call.lane() as usize];
         lane.send(job)
             .expect("the workers hold the other end until the lanes close");
     }
@@ -119,7 +102,7 @@ impl Workers {
 impl Drop for Workers {
     fn drop(&mut self) {
         self.stopping.store(true, Ordering::Relaxed);
-        (self.short, self.long) = (None, None);
+        self.lanes.clear();
         for thread in self.threads.drain(..) {
             // A panic in a worker has been printed; there is nobody left to tell.
             let _ = thread.join();

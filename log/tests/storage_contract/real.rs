@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use highwater_log::storage::{
-    Access, Choice, DataDirectory, FileId, Lender, Op, OpenError, Output, PortableStorage,
+    Access, Choice, DataDirectory, FileId, Lender, Mapping, Op, OpenError, Output, PortableStorage,
     Preparation, RealStorage, Storage, StorageError, Token,
 };
 use highwater_record::{Budget, Buffer, BufferPool};
@@ -359,4 +359,38 @@ fn a_direct_write_leaves_lent_pages_as_they_are() {
     let mut received = Vec::new();
     receiving.read_to_end(&mut received).expect("it was sent");
     assert!(received == disk.blocks(4, 1)[77..10_077].repeat(5));
+}
+
+/// A disk that delivers when the channel closes.
+#[derive(Debug)]
+struct Cold(crossbeam::channel::Receiver<()>);
+
+impl Mapping for Cold {
+    fn bytes(&self) -> &[u8] {
+        &[0]
+    }
+
+    fn populate(&self, _: usize, _: usize, _: bool) -> Result<(), StorageError> {
+        // So that a test which fails ends.
+        _ = self.0.recv_timeout(std::time::Duration::from_secs(60));
+        Ok(())
+    }
+}
+
+#[test]
+fn a_new_file_does_not_wait_for_readers() {
+    let scratch = Scratch::new();
+    let mut disk = Driver::new(Box::new(portable(scratch.open(), 1 << 20)));
+    let (_open, gate) = crossbeam::channel::bounded(0);
+    disk.submit(Op::Populate {
+        mapping: std::sync::Arc::new(Cold(gate)),
+        offset: 0,
+        len: 1,
+        beside_writes: true,
+    });
+    let create = disk.submit(disk.create_op("a", 2, Preparation::Zero));
+    let mut done = Vec::new();
+    disk.storage().wait();
+    disk.storage().poll(&mut done);
+    assert_eq!(done[0].token, create);
 }

@@ -1,9 +1,10 @@
 //! A footer says the same of a file whether its bytes were summed while they were written or are
 //! read for it.
 
+use crate::common::meddling::{Fate, Meddling};
 use crate::common::{GROUP, Node, Recover, config, format, open_disk, open_with, small_files};
-use highwater_log::storage::{MemoryDisk, MemoryStorage, Storage};
-use highwater_log::{GroupConfig, Inspector, Item, Place, SEGMENT_BYTES_MIN};
+use highwater_log::storage::{MemoryDisk, MemoryStorage, Op, Storage};
+use highwater_log::{Base, GroupConfig, Inspector, Item, Place, SEGMENT_BYTES_MIN};
 
 /// The files that have footers, and what is in them.
 fn sealed(disk: &MemoryDisk) -> Vec<(String, Vec<u8>)> {
@@ -145,4 +146,33 @@ fn a_file_with_little_room_left_keeps_its_length_and_others_are_trimmed() {
         assert!(len < (bytes + 16 * KIB) as u64, "{len} for {bytes}");
         assert_eq!(operations, untrimmed + 1);
     }
+}
+
+#[test]
+fn a_file_may_go_with_a_base_while_it_is_sealed() {
+    let disk = MemoryDisk::new();
+    format(&disk);
+    let is_protected = std::cell::Cell::new(false);
+    let storage = Meddling::new(&disk, |op| match op {
+        Op::Protect { .. } if !is_protected.replace(true) => Fate::Late,
+        _ => Fate::Done,
+    });
+    let (mut node, _) = open_with(storage, config()).unwrap();
+    node.create_with(GROUP, small_files());
+    (0..10).for_each(|_| _ = node.append_sized(GROUP, 1, 9_000));
+    node.ask_for_seals(GROUP);
+    while !is_protected.get() {
+        node.turn();
+    }
+    let mut start = node.store.end(GROUP).unwrap();
+    start.before.index.0 += 10;
+    let base = Base {
+        start,
+        log_start_offset: start.offset,
+        epochs: node.store.epochs(GROUP).unwrap().to_vec(),
+        state: highwater_record::Buffer::new(),
+    };
+    node.base(GROUP, base);
+    node.settle();
+    assert!(!node.failed);
 }

@@ -335,6 +335,13 @@ impl<S: Storage> Store<S> {
     /// No room for a footer, say: the seal goes on from there when there is some, since retention
     /// lets go of sealed files only. What cannot be read is damaged.
     fn seal_refused(&mut self, group: GroupId, phase: Phase, error: StorageError) {
+        let sequence = self.seals[&group].sequence;
+        let state = self.groups.get_mut(&group);
+        let is_taken = state.and_then(|it| it.segment_mut(sequence)).is_none();
+        if is_taken && matches!(error, StorageError::NotFound { .. }) {
+            // By a base or a cut, whose unlink has overtaken this.
+            return self.end_seal(group);
+        }
         if phase == Phase::Reading && pause_after(&error).is_none() {
             let job = &self.seals[&group];
             let (position, index) = job.sums.missing();

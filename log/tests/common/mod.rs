@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails where it unwraps")]
 
 pub(crate) mod damage;
+pub(crate) mod meddling;
 pub(crate) mod model;
 pub(crate) mod power;
 pub(crate) mod world;

@@ -359,7 +359,10 @@ impl Directory {
         })
         .map_err(|fault| version_error(paths::journal(shard, 0), fault))?;
         self.take_journal(shard, &image, [copies[0].is_empty(), copies[1].is_empty()]);
-        self.note_mirrors(shard, &image, &copies);
+        // One that a start did not finish is made anew when it is needed.
+        if shard < self.identity.journals {
+            self.note_mirrors(shard, &image, &copies);
+        }
         let len = copies[0].len().max(copies[1].len());
         let state = JournalState {
             current: image.current,
@@ -507,7 +510,7 @@ impl Directory {
                 value: half_bytes,
             });
         }
-        for shard in 0..shards {
+        for shard in 0..shards.max(self.identity.journals.min(SHARDS_MAX)) {
             if shard >= self.identity.journals {
                 let first = self.first_checkpoint(shard, align);
                 for copy in 0..2 {

@@ -66,3 +66,22 @@ fn starts_with_power_cuts(disk: &MemoryDisk, context: &str) {
         }
     }
 }
+
+#[test]
+fn a_start_with_more_shards_that_was_interrupted_can_be_taken_back() {
+    let disk = MemoryDisk::new();
+    format(&disk);
+    drop(open(&disk, 1));
+    for killed_at in 0.. {
+        let killed = disk.fork();
+        let has_started = dies_at(&killed, 2, killed_at);
+        killed.kill(|_| Keep::Everything);
+        drop(open(&killed, 1));
+        if has_started {
+            // A journal that no shard has any more is mended too.
+            killed.remove("journal/0001-b").unwrap();
+            drop(open(&killed, 1));
+            return assert_eq!(open(&killed, 1).alarms, []);
+        }
+    }
+}

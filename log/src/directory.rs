@@ -1,6 +1,7 @@
 //! A data directory: formatted once, opened once per life, shared by the shards of a node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 
 use highwater_record::Buffer;
 
@@ -41,6 +42,8 @@ pub struct Expected {
     pub cluster: Option<ClusterId>,
     /// The incarnation.
     pub incarnation: Option<Incarnation>,
+    /// A checksum of who is in the cluster. The directory keeps the first that it is opened with.
+    pub members: Option<NonZeroU32>,
 }
 
 /// An opened data directory: its identity and what its journals hold.
@@ -115,6 +118,7 @@ impl Directory {
             boots: 0,
             created_ms: format.created_ms,
             journals: 0,
+            members: None,
         };
         Ok(replace_identity(&mut io, &identity)?)
     }
@@ -146,6 +150,7 @@ impl Directory {
         directory.make_journals(&mut io, shards, journal_half_bytes)?;
         directory.mirror_journals(&mut io)?;
         directory.identity.boots += 1;
+        directory.identity.members = directory.identity.members.or(expected.members);
         replace_identity(&mut io, &directory.identity)?;
         Ok(directory)
     }
@@ -264,7 +269,10 @@ impl Directory {
                 .incarnation
                 .is_none_or(|incarnation| incarnation == found.incarnation);
         if fits {
-            return Ok(());
+            return match (found.members, expected.members) {
+                (Some(found), Some(expected)) if found != expected => Err(OpenError::Members),
+                _ => Ok(()),
+            };
         }
         let or = |given: Option<String>| given.unwrap_or_else(|| "any".to_owned());
         Err(OpenError::Foreign {

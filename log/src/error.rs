@@ -26,6 +26,12 @@ pub enum OpenError {
         /// Whose it should be.
         expected: String,
     },
+    /// Its promises were made among other nodes, whose quorums need not meet those of these.
+    #[error(
+        "the data directory has run in a cluster of other nodes than are named now; nodes cannot be \
+         added or removed yet, so name all of the former ones, also those that are down"
+    )]
+    Members,
     /// A newer program wrote this. Nothing was changed.
     #[error("{path}: format version {found} is newer than {known}, the last one known here")]
     Version {

@@ -1,7 +1,9 @@
 //! Starting a node: what is checked before threads exist, then a thread a shard.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::num::NonZeroU32;
 use std::os::fd::OwnedFd;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
@@ -349,6 +351,7 @@ fn open_identity(
     let expected = Expected {
         node: Some(highwater_log::NodeId(config.node.id)),
         cluster: None,
+        members: members_sum(config),
         incarnation: Some(highwater_log::Incarnation(
             incarnation(&member.incarnation)?.to_bytes(),
         )),
@@ -363,6 +366,14 @@ fn open_identity(
         path: config.node.data_dir.clone(),
         source,
     })
+}
+
+/// The controller's voters are whom the configuration names. With fewer a node would be a quorum by
+/// itself, and its log would part from the others'.
+fn members_sum(config: &Config) -> Option<NonZeroU32> {
+    let ids: BTreeSet<u32> = config.cluster.nodes.iter().map(|node| node.id).collect();
+    let bytes: Vec<u8> = ids.into_iter().flat_map(u32::to_le_bytes).collect();
+    NonZeroU32::new(highwater_record::crc32c(&bytes) | 1)
 }
 
 fn own_entry(config: &Config) -> Result<&crate::config::ClusterNode, StartError> {

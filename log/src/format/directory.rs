@@ -1,5 +1,7 @@
 //! The file `identity` of a data directory (docs/format.md).
 
+use std::num::NonZeroU32;
+
 use super::bytes::{Put, Reader, front_crc_holds, seal_front_crc};
 use super::{BLOCK, FormatFault, check_version};
 use crate::ids::{ClusterId, Incarnation, NodeId};
@@ -24,6 +26,8 @@ pub struct DirectoryIdentity {
     pub created_ms: i64,
     /// How many shards' journals were ever made in it.
     pub journals: u32,
+    /// The owner's checksum of who is in the cluster; nothing until a start has named one.
+    pub members: Option<NonZeroU32>,
 }
 
 impl DirectoryIdentity {
@@ -41,6 +45,7 @@ impl DirectoryIdentity {
         bytes.put_u64(self.boots);
         bytes.put_i64(self.created_ms);
         bytes.put_u32(self.journals);
+        bytes.put_u32(self.members.map_or(0, NonZeroU32::get));
         bytes.resize(BLOCK, 0);
         seal_front_crc(&mut bytes);
         bytes
@@ -70,6 +75,7 @@ impl DirectoryIdentity {
             boots: reader.u64()?,
             created_ms: reader.i64()?,
             journals: reader.u32()?,
+            members: NonZeroU32::new(reader.u32()?),
         })
     }
 }
@@ -86,6 +92,7 @@ mod tests {
             boots: 4,
             created_ms: -5,
             journals: 6,
+            members: None,
         }
     }
 

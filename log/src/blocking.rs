@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use highwater_record::Buffer;
 
+use crate::format::BLOCK;
 use crate::ids::GroupId;
 use crate::paths;
 use crate::scan::ReadAt;
@@ -143,18 +144,31 @@ impl<'a, S: Storage> Blocking<'a, S> {
             Err(StorageError::NotFound { .. }) => return Ok(None),
             Err(other) => return Err(other),
         };
-        let mut bytes = Vec::new();
-        let mut reader = self.reader(&open);
-        while u64::try_from(bytes.len()).is_ok_and(|len| len < open.len) {
-            let offset = u64::try_from(bytes.len()).expect("a length fits into 64 bits");
-            let part = reader.read_once(offset, READ_BYTES)?;
-            if part.is_empty() {
-                break;
+        let len = usize::try_from(open.len.max(1)).unwrap_or(usize::MAX / 2);
+        let read = self
+            .reader(&open)
+            .read_at(0, len.next_multiple_of(READ_BYTES));
+        self.close(open.file)?;
+        Ok(Some(read?.to_vec()))
+    }
+
+    /// A whole file, block by block, with zeros for what the disk does not deliver; and where that begins.
+    pub(crate) fn salvage(&mut self, path: &str) -> Result<(Vec<u8>, Option<u64>), StorageError> {
+        let open = self.open(path, false)?;
+        let block = self.alignment().max(BLOCK);
+        let (mut bytes, mut first_bad) = (Vec::new(), None);
+        for offset in (0..open.len).step_by(block) {
+            match self.reader(&open).read_once(offset, block) {
+                Ok(part) => bytes.extend_from_slice(&part),
+                Err(StorageError::Io { .. }) => {
+                    bytes.resize(bytes.len() + block, 0);
+                    first_bad.get_or_insert(offset);
+                }
+                Err(other) => return Err(other),
             }
-            bytes.extend_from_slice(&part);
         }
         self.close(open.file)?;
-        Ok(Some(bytes))
+        Ok((bytes, first_bad))
     }
 
     pub(crate) fn reader<'b>(&'b mut self, open: &'b OpenFile) -> FileReader<'b, 'a, S> {

@@ -343,22 +343,41 @@ impl Directory {
         Ok(())
     }
 
+    /// Both copies of a journal; no bytes for one that is missing. One may have sectors that cannot be
+    /// read. Were that put up with in both, the last promise might pass for one that was never made.
+    fn read_copies<S: Storage>(
+        &mut self,
+        io: &mut Blocking<'_, S>,
+        shard: u32,
+    ) -> Result<[Vec<u8>; 2], OpenError> {
+        let read = [0, 1].map(|copy| io.read_whole(&paths::journal(shard, copy)));
+        let is_one_read = read.iter().any(|it| matches!(it, Ok(Some(_))));
+        let mut copies = [Vec::new(), Vec::new()];
+        for (copy, read) in read.into_iter().enumerate() {
+            let path = paths::journal(shard, copy);
+            match read {
+                Ok(Some(bytes)) => copies[copy] = bytes,
+                Ok(None) if shard >= self.identity.journals => {}
+                Ok(None) => self.alarm(path, 0, Damage::JournalMissing),
+                Err(StorageError::Io { .. }) if is_one_read => {
+                    let (bytes, first_bad) = io.salvage(&path)?;
+                    copies[copy] = bytes;
+                    if let Some(offset) = first_bad {
+                        self.alarm(path, offset, Damage::JournalCopy);
+                    }
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(copies)
+    }
+
     fn read_journal<S: Storage>(
         &mut self,
         io: &mut Blocking<'_, S>,
         shard: u32,
     ) -> Result<(), OpenError> {
-        let was_made = shard < self.identity.journals;
-        let mut copies = [Vec::new(), Vec::new()];
-        for (copy, bytes) in copies.iter_mut().enumerate() {
-            match io.read_whole(&paths::journal(shard, copy))? {
-                Some(found) => *bytes = found,
-                None if was_made => {
-                    self.alarm(paths::journal(shard, copy), 0, Damage::JournalMissing);
-                }
-                None => {}
-            }
-        }
+        let copies = self.read_copies(io, shard)?;
         let image = read(&Copies {
             shard,
             incarnation: self.identity.incarnation,

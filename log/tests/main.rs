@@ -24,3 +24,4 @@ mod shortages;
 mod start;
 mod store;
 mod torn_tail;
+mod unreadable;

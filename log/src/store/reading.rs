@@ -330,7 +330,10 @@ impl<S: Storage> Store<S> {
                 let error = self.missed(&job);
                 return self.finish_read(&job, Err(error));
             }
-            Err(error) => return self.finish_read(&job, Err(read_error(&job, error))),
+            Err(error) => {
+                self.suspect(&job, &error);
+                return self.finish_read(&job, Err(read_error(&job, error)));
+            }
         };
         let next = match (job.source.clone(), output) {
             (SourceState::Opening { write }, Output::Opened { file, .. }) => {
@@ -438,6 +441,23 @@ impl<S: Storage> Store<S> {
             index,
             reason: "its frame does not verify".to_owned(),
         }))
+    }
+
+    /// A sector that the disk refuses stops whoever has to pass it, and the scrubber may be days away.
+    /// A repair finds out what is lost.
+    fn suspect(&mut self, job: &ReadJob, error: &StorageError) {
+        let was_read = matches!(
+            job.source,
+            SourceState::Reading { .. } | SourceState::Populating(_)
+        );
+        if was_read
+            && matches!(error, StorageError::Io { .. })
+            && let Some(state) = self.groups.get_mut(&job.group)
+            && state.suspects.insert(job.sequence)
+        {
+            tracing::warn!(group = job.group.0, %error, "a file is to be repaired");
+            self.note_damaged(job.group);
+        }
     }
 
     /// Somebody else has removed a file. Whether that has left a hole or a shorter log, only a start

@@ -1,0 +1,60 @@
+//! F19: sectors that the disk refuses to read.
+
+use std::cell::Cell;
+
+use crate::common::damage::{LAST, written_disk};
+use crate::common::meddling::{Fate, Meddling};
+use crate::common::{GROUP, HALF_BYTES, Recover, config, open_store, open_with};
+use highwater_log::storage::{MemoryDisk, Op};
+use highwater_log::{Damage, Directory, Expected, OpenError, Term};
+
+/// Reads of the byte `at` fail, in files whose paths begin so.
+fn start(disk: &MemoryDisk, files: &str, at: u64) -> Result<Directory, OpenError> {
+    let mut is_bad = false;
+    let mut storage = Meddling::new(disk, |op| {
+        match op {
+            Op::Open { path, .. } => is_bad = path.starts_with(files),
+            &Op::Read { offset, len, .. }
+                if is_bad && (offset..offset + len as u64).contains(&at) =>
+            {
+                return Fate::Fails;
+            }
+            _ => {}
+        }
+        Fate::Done
+    });
+    Directory::open(&mut storage, &Expected::default(), 1, HALF_BYTES)
+}
+
+#[test]
+fn a_bad_sector_in_one_copy_of_the_journal_costs_nothing() {
+    let disk = written_disk();
+    for at in (0..2 * HALF_BYTES).step_by(4096) {
+        for path in ["journal/0000-a", "journal/0000-b"] {
+            let disk = disk.fork();
+            let directory = start(&disk, path, at).unwrap();
+            let alarm = &directory.alarms()[0];
+            assert_eq!((alarm.offset, alarm.damage), (at, Damage::JournalCopy));
+            let storage = Meddling::new(&disk, |_| Fate::Done);
+            let (_, recovered) = open_store(storage, config(), &directory).unwrap();
+            assert_eq!(recovered.group(GROUP).hard_state.term, Term(2));
+        }
+        // It might be the last promise, and would pass for one that was never made.
+        assert!(start(&disk.fork(), "journal/", at).is_err());
+    }
+}
+
+#[test]
+fn a_file_that_a_reader_cannot_read_does_not_wait_for_the_scrubber() {
+    let fails = Cell::new(false);
+    let storage = Meddling::new(&written_disk(), |op| match op {
+        Op::Read { .. } | Op::Populate { .. } if fails.take() => Fate::Fails,
+        _ => Fate::Done,
+    });
+    let (mut node, _) = open_with(storage, config()).unwrap();
+    fails.set(true);
+    assert!(node.read(GROUP, 1, 1).is_err());
+    node.settle();
+    assert_eq!(node.store.counters().repaired_files, 1);
+    assert_eq!(node.serve(GROUP), LAST);
+}

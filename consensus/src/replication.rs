@@ -209,7 +209,9 @@ impl Raft {
         }
         self.set_mode(to, Mode::CatchUp { reading: false });
         let is_ours = |(entry, index): &(&EntryMeta, u64)| {
-            entry.id.index.0 == *index && self.tail.contains(entry.id)
+            // The log start may have passed it while it was read.
+            let is_kept = entry.id.index > self.tail.before().index;
+            entry.id.index.0 == *index && is_kept && self.tail.contains(entry.id)
         };
         let first = entries.first().map_or(0, |entry| entry.id.index.0);
         let entries: Vec<EntryMeta> = entries

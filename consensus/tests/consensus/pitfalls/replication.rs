@@ -352,6 +352,25 @@ fn p47_a_chunk_that_comes_late_is_not_sent() {
     assert!(cluster.packets.is_empty());
 }
 
+#[test]
+fn a_chunk_that_the_log_start_has_just_passed_is_not_sent() {
+    let mut cluster = lagging();
+    cluster.restart(3);
+    while cluster.count("catch-up") == 0 {
+        assert!(cluster.deliver_one(1, 3) || cluster.deliver_one(3, 1));
+    }
+    let session = cluster.sessions[&(node(1), node(3))];
+    let disk = cluster.disks.get_mut(&node(1)).unwrap();
+    disk.memory.start_at(index(3));
+    disk.durable.start_at(index(3));
+    cluster.call(1, |raft, _| {
+        raft.handle_log_start(index(3));
+        raft.handle_chunk(node(3), session, &entries(2, &[1]));
+    });
+    cluster.run_for(1_000);
+    assert_eq!(cluster.raft(3).last(), cluster.raft(1).last());
+}
+
 /// A group that has written more than is ever remembered, and is idle now.
 fn idle_after_much(size: u32) -> Cluster {
     let mut cluster = Cluster::new(size);

@@ -89,9 +89,8 @@ impl<S: Storage, V: Service> Shard<S, V> {
             let partition = self.partitions.get(&group);
             let led_in = partition.and_then(|it| it.leads_in());
             let standing = self.links.standing(to);
-            if let Some(part) = standing.and_then(|it| it.outlived(group, led_in))
-                && !mutant!(LostRowsRepeated)
-            {
+            let standing = standing.filter(|_| !mutant!(LostRowsRepeated));
+            for part in standing.map_or(Vec::new(), |it| it.outlived(group, led_in)) {
                 self.give_up(to, part);
             }
         }

@@ -1,6 +1,7 @@
 //! Which rows stand at a peer: what the leader's side of a link remembers of the rows that need
 //! not be sent again (see [`beats`](super::beats)).
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -74,6 +75,8 @@ pub(super) struct Standing {
     watched: BTreeMap<GroupId, Watched>,
     stood: FxHashMap<GroupId, Stood>,
     parts: BTreeMap<PartId, Part>,
+    /// Rows that have left a part which is still repeated, with their terms: the peer hears them yet.
+    left: FxHashMap<GroupId, Vec<(PartId, Term)>>,
 }
 
 /// What was given up.
@@ -114,11 +117,13 @@ impl Standing {
         parts.map(|(id, _)| *id).collect()
     }
 
-    /// The part that would go on to speak for a group that is not led any more, or is led in
+    /// The parts that would go on to speak for a group that is not led any more, or is led in
     /// another term than its row says.
-    pub(super) fn outlived(&self, group: GroupId, led_in: Option<Term>) -> Option<PartId> {
-        let stood = self.stood.get(&group)?;
-        (led_in != Some(stood.row.term)).then_some(stood.part)
+    pub(super) fn outlived(&self, group: GroupId, led_in: Option<Term>) -> Vec<PartId> {
+        let stood = self.stood.get(&group).map(|it| (it.part, it.row.term));
+        let left = self.left.get(&group).into_iter().flatten().copied();
+        let outlived = left.chain(stood).filter(|&(_, term)| led_in != Some(term));
+        outlived.map(|(part, _)| part).collect()
     }
 
     /// How the row of a watched group is to be sent; `row` is what stands, if anything does.
@@ -159,6 +164,12 @@ impl Standing {
         };
         let (mut groups, mut unsent) = (Vec::new(), Vec::new());
         for (_, group) in part.groups {
+            if let Entry::Occupied(mut left) = self.left.entry(group) {
+                left.get_mut().retain(|&(part, _)| part != id);
+                if left.get().is_empty() {
+                    left.remove();
+                }
+            }
             if let Some(stood) = self.stood.get(&group).copied().filter(|it| it.part == id) {
                 self.stood.remove(&group);
                 groups.push((group, stood.row.term));
@@ -223,6 +234,8 @@ impl Standing {
             && let Some(part) = self.parts.get_mut(&stood.part)
         {
             part.standing -= 1;
+            let left = self.left.entry(group).or_default();
+            left.push((stood.part, stood.row.term));
         }
     }
 
@@ -336,6 +349,9 @@ mod tests {
                 let stood = self.standing.stood[group];
                 assert!(self.standing.parts.contains_key(&stood.part));
                 assert_eq!(self.kept[&stood.part].get(group), Some(row));
+            }
+            for (id, _) in self.standing.left.values().flatten() {
+                assert!(self.standing.parts.contains_key(id));
             }
             for (id, part) in &self.standing.parts {
                 let stood = self.standing.stood.values();

@@ -165,7 +165,26 @@ fn who_has_just_voted_for_another_confirms_nothing() {
 /// It hears of a higher term, of which the others know nothing: they are to miss it.
 #[test]
 fn who_leads_no_more_is_repeated_no_more() {
-    let mut cluster = idle();
+    is_missed_once_deposed(idle());
+}
+
+/// Its older row is still repeated, for the sake of the others.
+#[test]
+fn nor_is_it_by_a_round_that_its_row_has_left() {
+    let mut cluster = Cluster::new(3);
+    for group in (10..30).map(GroupId) {
+        cluster.host_everywhere(group);
+        cluster.submit_to(1, group, Op::Barrier);
+    }
+    for _ in 0..2 {
+        produced(cluster.ask(1, produce("a")));
+        cluster.run(5 * SECOND);
+    }
+    is_missed_once_deposed(cluster);
+}
+
+fn is_missed_once_deposed(mut cluster: Cluster) {
+    let before = leaderships(&cluster);
     let term = cluster.status(1).leader_epoch.get() + 1;
     let message = Message::VoteReply {
         term: Term::new(term).unwrap(),
@@ -176,7 +195,7 @@ fn who_leads_no_more_is_repeated_no_more() {
     assert!(!cluster.status(1).is_leader);
     assert_eq!(cluster.status(2).leader, Some(super::node(1)));
     cluster.run(5 * SECOND);
-    assert_eq!(leaderships(&cluster), 2);
+    assert_eq!(leaderships(&cluster), before + 1);
 }
 
 #[test]

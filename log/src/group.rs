@@ -325,6 +325,20 @@ impl Group {
             .is_some_and(|quarantine| quarantine.reaches_end)
     }
 
+    /// From which of its files on they may be sealed. A footer has the owner's state, which may lack what
+    /// lay in a hole: so none is, until all holes are filled or lie below the log start.
+    pub(crate) fn first_sealable(&self) -> Option<usize> {
+        let Some(quarantine) = self.record.quarantine else {
+            return Some(0);
+        };
+        let last = self.holes.iter().map(|&(_, last)| last).max()?;
+        let behind = self.segments.partition_point(|it| it.start.first() <= last);
+        let start = self.log_start_offset;
+        // A log without records is at offset 0 throughout, and nothing of it has expired.
+        let has_expired = start > Offset::ZERO && self.segments.get(behind)?.start.offset <= start;
+        (has_expired && !quarantine.reaches_end).then_some(behind)
+    }
+
     /// The first hole at or behind `index`, if `index` lies in one.
     pub(crate) fn hole_at(&self, index: LogIndex) -> Option<LogIndex> {
         let in_hole = |&&(first, last): &&(LogIndex, LogIndex)| first <= index && index <= last;

@@ -116,7 +116,13 @@ impl<S: Storage> Mending<S> {
             self.settle()?;
             in_vain += 1;
             let Some((group, from, last)) = self.wanted.take() else {
-                self.now += Duration::from_secs(1);
+                let due = self
+                    .store
+                    .next_deadline()
+                    .filter(|_| self.store.has_repairs());
+                self.now = due
+                    .unwrap_or_default()
+                    .max(self.now + Duration::from_secs(1));
                 continue;
             };
             self.supply(donor, (group, from, last))?;

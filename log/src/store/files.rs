@@ -654,7 +654,7 @@ impl<S: Storage> Store<S> {
 
     /// What is kept for later takes room that is needed now: old files, and those that idle groups
     /// would begin next.
-    fn make_room(&mut self) {
+    pub(super) fn make_room(&mut self) {
         let spares = self.files.give_up();
         self.unlink_spares(&spares);
         let made_at = self.room.made_at;
@@ -815,10 +815,11 @@ impl<S: Storage> Store<S> {
             .groups
             .get_mut(&group)
             .expect("the caller looked it up");
-        let has_holes = state.record.quarantine.is_some();
-        for segment in &mut state.segments {
-            let closed = segment.state == SegmentState::Closed && !segment.announced;
-            if closed && !has_holes {
+        let Some(sealable) = state.first_sealable() else {
+            return;
+        };
+        for segment in &mut state.segments[sealable..] {
+            if segment.state == SegmentState::Closed && !segment.announced {
                 segment.announced = true;
                 self.events.push(Event::Closed {
                     group,

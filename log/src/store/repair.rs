@@ -39,6 +39,9 @@ const ASKS_MAX: u32 = 8;
 /// How long a group waits after an attempt that has failed. Meanwhile others have their turn.
 const PAUSE: Duration = Duration::from_secs(5);
 
+/// And a second longer for so many bytes of the file: each attempt reads all of it, and may go on for days.
+const PAUSE_BYTES_PER_SECOND: u64 = 16 << 20;
+
 /// How many bytes of frames may have been supplied and not yet copied.
 const SUPPLIED_BYTES_MAX: u64 = 4 << 20;
 
@@ -51,8 +54,6 @@ pub(super) enum GivenUp {
     Fill(#[from] FillError),
     #[error("{0}")]
     Storage(StorageError),
-    #[error("byte {0} could be read at first, and cannot any more")]
-    Unreadable(u64),
     #[error("the copy does not verify at byte {0}")]
     Copy(u64),
     #[error("the footer is bad")]
@@ -135,8 +136,10 @@ impl<S: Storage> Store<S> {
     fn begin_repair(&mut self) {
         let now = self.now;
         let due = self.damaged.iter().filter(|&(_, &at)| at <= now);
-        let due: Vec<GroupId> = due.map(|(&group, _)| group).collect();
-        for group in due {
+        let mut due: Vec<(Duration, GroupId)> = due.map(|(&group, &at)| (at, group)).collect();
+        // Who has waited longest: an attempt in vain lasts longer than another group's pause.
+        due.sort_unstable();
+        for (_, group) in due {
             match self.groups.get(&group).and_then(|state| repairable(state)) {
                 Some(Repairable::Copy(sequence)) => return self.open_damaged(group, sequence),
                 Some(Repairable::Make(gone)) => return self.make_gone(group, &gone),
@@ -369,7 +372,10 @@ impl<S: Storage> Store<S> {
         tracing::warn!(group = group.0, path, %reason, "repair given up for now");
         self.counters.repairs_given_up += 1;
         let is_outgrown = matches!(reason, GivenUp::Outgrown(_));
-        let pause = if is_outgrown { Duration::ZERO } else { PAUSE };
+        let pause = match is_outgrown {
+            true => Duration::ZERO,
+            false => PAUSE + Duration::from_secs(job.found_len / PAUSE_BYTES_PER_SECOND),
+        };
         self.damaged.insert(group, self.now + pause);
         let sequence = job.sequence;
         let is_renaming = job.is_renaming();
@@ -379,6 +385,9 @@ impl<S: Storage> Store<S> {
             state.unlinking &= !is_renaming;
         }
         self.close_repair(true);
+        if matches!(reason, GivenUp::Storage(StorageError::NoSpace { .. })) {
+            self.make_room();
+        }
     }
 
     /// Lets go of the files; of the copy, too, if it has not taken the file's place.

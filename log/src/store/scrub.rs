@@ -36,10 +36,8 @@ pub(super) struct Scrub {
     next_at: Duration,
     /// When the pass over all files that is under way began.
     pass_from: Duration,
-    /// The groups that are left of this pass, ascending; nothing between two passes.
-    groups: Option<VecDeque<GroupId>>,
-    /// The file of the first of them that was looked at last.
-    after: Option<Sequence>,
+    /// The files that are left of this pass; nothing between two passes.
+    files: Option<VecDeque<(GroupId, Sequence)>>,
     file: Option<ScrubbedFile>,
     /// What of it is to be read next: where, and how much.
     next: Option<(u64, u64)>,
@@ -113,7 +111,7 @@ impl<S: Storage> Store<S> {
 
     /// All files were looked at.
     fn end_pass(&mut self) {
-        self.scrub.groups = None;
+        self.scrub.files = None;
         self.counters.scrub_passes += 1;
         let next = self.scrub.pass_from + self.config.scrub_interval;
         self.scrub.next_at = next.max(self.now + BUSY_PAUSE);
@@ -122,31 +120,33 @@ impl<S: Storage> Store<S> {
 
     /// The next file of the pass, which begins here if none is under way.
     fn next_sealed(&mut self) -> Option<FooterOf> {
-        if self.scrub.groups.is_none() {
-            self.scrub.groups = Some(self.groups().collect());
+        if self.scrub.files.is_none() {
+            self.scrub.files = Some(self.files_of_a_pass());
         }
-        let groups = self.scrub.groups.as_mut()?;
-        while let Some(group) = groups.front() {
-            let state = self.groups.get(group).filter(|state| !state.dropping);
-            let after = self.scrub.after;
-            let next = state
-                .into_iter()
-                .flat_map(|state| &state.segments)
-                .find(|it| {
-                    it.state == SegmentState::Sealed
-                        && after.is_none_or(|after| after < it.sequence)
-                });
-            if let Some(segment) = next {
+        loop {
+            let (group, sequence) = self.scrub.files.as_mut()?.pop_front()?;
+            let state = self.groups.get_mut(&group).filter(|state| !state.dropping);
+            let segment = state.and_then(|state| state.segment_mut(sequence));
+            if let Some(segment) = segment.filter(|it| it.state == SegmentState::Sealed) {
                 return Some(segment.footer_of());
             }
-            self.scrub.after = None;
-            groups.pop_front();
         }
-        None
+    }
+
+    /// Each life begins its passes elsewhere: one over some TiB takes weeks, and a node that is started more
+    /// often would never get beyond the first files, nor would its peers.
+    fn files_of_a_pass(&self) -> VecDeque<(GroupId, Sequence)> {
+        let segments = self
+            .groups()
+            .flat_map(|group| &self.groups[&group].segments);
+        let sealed = segments.filter(|it| it.state == SegmentState::Sealed);
+        let mut files: VecDeque<_> = sealed.map(|it| (it.group, it.sequence)).collect();
+        let mut random = fastrand::Rng::with_seed(self.config.seed);
+        files.rotate_left(random.usize(..files.len().max(1)));
+        files
     }
 
     fn scrub_file(&mut self, of: FooterOf) {
-        self.scrub.after = Some(of.sequence);
         self.scrub.file = Some(ScrubbedFile {
             of,
             phase: Phase::Opening,

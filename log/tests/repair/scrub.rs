@@ -1,23 +1,28 @@
 //! The scrubber finds what nobody reads.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use super::{files_of, is_whole, repair, sealed_files, sealed_paths};
+use crate::common::meddling::{Fate, Meddling};
 use crate::common::{GROUP, Node, Recover, open_disk, open_with};
 use highwater_log::StoreConfig;
-use highwater_log::storage::{MemoryDisk, MemoryStorage};
+use highwater_log::storage::{MemoryDisk, MemoryStorage, Op, Storage};
 
 /// A store that scrubs fast, and looks at each file once in ten seconds.
 pub(crate) fn scrubbing(disk: &MemoryDisk) -> Node {
-    let config = StoreConfig {
+    open_with(MemoryStorage::new(disk), fast()).unwrap().0
+}
+
+fn fast() -> StoreConfig {
+    StoreConfig {
         scrub_bytes_per_second: 1 << 20,
         scrub_interval: Duration::from_secs(10),
         ..crate::common::in_place()
-    };
-    open_with(MemoryStorage::new(disk), config).unwrap().0
+    }
 }
 
-pub(crate) fn pass(node: &mut Node, healthy: &MemoryDisk, time: Duration) {
+pub(crate) fn pass<S: Storage>(node: &mut Node<S>, healthy: &MemoryDisk, time: Duration) {
     let until = node.now + time;
     while node.now < until {
         assert_eq!(repair(node, healthy), []);
@@ -123,4 +128,56 @@ fn the_scrubber_keeps_to_its_rate() {
     let read = node.store.counters().scrubbed_bytes;
     // One step may have been read ahead of time.
     assert!(read > 50_000 && read <= 10_000 * 10 + (256 << 10), "{read}");
+}
+
+#[test]
+fn f19_a_sector_that_stays_unreadable_is_mended_wherever_it_lies_before_the_footer() {
+    let healthy = files_of(5, 7_000);
+    let [path] = &sealed_paths(&healthy)[..] else {
+        panic!("one file is sealed");
+    };
+    let file = healthy.contents(path).unwrap();
+    // As the trailer says.
+    let footer = u64::from_le_bytes(*file[file.len() - 48..].first_chunk().unwrap());
+    let data = file.len() as u64 - footer;
+    for at in (0..data).step_by(4_096) {
+        let (disk, is_bad) = (healthy.fork(), Cell::new(false));
+        let storage = Meddling::new(&disk, |op| {
+            match *op {
+                Op::Rename { ref to, .. } if to == path => is_bad.set(false),
+                Op::Read { offset, len, .. }
+                    if is_bad.get() && (offset..offset + len as u64).contains(&at) =>
+                {
+                    return Fate::Fails;
+                }
+                _ => {}
+            }
+            Fate::Done
+        });
+        let (mut node, _) = open_with(storage, fast()).unwrap();
+        is_bad.set(true);
+        pass(&mut node, &healthy, Duration::from_secs(3));
+        assert_eq!(node.store.counters().repaired_files, 1, "at {at}");
+        drop(node);
+        is_whole(&disk, &healthy, &format!("at {at}"));
+    }
+}
+
+#[test]
+fn lives_that_are_too_short_for_a_pass_do_not_all_look_at_the_same() {
+    let healthy = sealed_files();
+    for path in sealed_paths(&healthy) {
+        let disk = healthy.fork();
+        disk.flip_bit(&path, 20_000 * 8).unwrap();
+        let is_found_first = |seed| {
+            let config = StoreConfig { seed, ..fast() };
+            let (mut node, _) = open_with(MemoryStorage::new(&disk.fork()), config).unwrap();
+            while node.store.counters().scrubbed_files == 0 {
+                node.now += Duration::from_millis(10);
+                node.turn();
+            }
+            node.store.counters().scrub_findings == 1
+        };
+        assert!((0..30).any(is_found_first), "{path}");
+    }
 }

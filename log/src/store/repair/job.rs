@@ -89,7 +89,7 @@ pub(in crate::store) struct RepairJob {
     segment: Facts,
     file: Option<FileId>,
     copy: Option<FileId>,
-    found_len: u64,
+    pub(super) found_len: u64,
     /// The range that is being read, and what came of it so far.
     range: Range,
     identity: Option<FileIdentity>,
@@ -124,8 +124,6 @@ struct Range {
     to: u64,
     bytes: Vec<u8>,
     by_block: bool,
-    /// Blocks that cannot be read.
-    unreadable: Vec<u64>,
 }
 
 impl RepairJob {
@@ -287,6 +285,7 @@ impl RepairJob {
         let mut segments = state.segments.iter();
         !state.dropping
             && state.cuts == self.cuts
+            && state.start.first() <= self.segment.start.first()
             && (self.is_gone || segments.any(|segment| segment.sequence == self.sequence))
     }
 
@@ -540,8 +539,7 @@ impl RepairJob {
             self.range.by_block = true;
             return self.read_on();
         }
-        let at = self.range.from + u64_of(self.range.bytes.len());
-        self.range.unreadable.push(at);
+        // The survey finds out what that has cost, and the copy is verified frame by frame.
         self.read_some(&vec![0; usize_of(self.align)])
     }
 
@@ -744,14 +742,7 @@ impl RepairJob {
     }
 
     fn copy_on(&mut self, bytes: Vec<u8>) -> Step {
-        let unreadable = std::mem::take(&mut self.range.unreadable);
         let copying = self.copying.as_mut().expect("it was begun");
-        let lost = unreadable
-            .into_iter()
-            .find(|&at| !copying.is_inside_a_gap(at, at + self.align));
-        if let Some(at) = lost {
-            return Step::GiveUp(GivenUp::Unreadable(at));
-        }
         let Copied { offset, bytes } = match copying.copy(bytes) {
             Ok(copied) => copied,
             Err(at) => return Step::GiveUp(GivenUp::Copy(at)),

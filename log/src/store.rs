@@ -543,6 +543,13 @@ impl<S: Storage> Store<S> {
         holes.first().map(|&(first, _)| first)
     }
 
+    /// Whether a group has a hole in a file that the log start has not passed.
+    #[must_use]
+    pub fn has_unexpired_hole(&self, group: GroupId) -> bool {
+        let state = self.groups.get(&group);
+        state.is_some_and(|it| !it.holes.is_empty() && it.first_sealable().is_none())
+    }
+
     /// Whether the directory has lost promises, in this life or an earlier one: what its groups
     /// have as hard states may be older than what they said to others. None of them may vote,
     /// campaign or acknowledge ever again, those that are created from now on among them, since

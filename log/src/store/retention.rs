@@ -13,7 +13,7 @@ use crate::storage::Storage;
 impl<S: Storage> Store<S> {
     /// Where the log should start by these settings, if that is later than now: the offset of
     /// the first file to be kept. Files count whole. One that is not sealed counts only when nothing was
-    /// appended to it for longer than the age, and stays on the disk.
+    /// appended to it for longer than the age, and stays on the disk; or when only a hole keeps it from its seal.
     ///
     /// The owner decides: it has the move committed, then calls
     /// [`set_log_start`](Store::set_log_start). `wall_ms` is the time in milliseconds since the
@@ -31,12 +31,17 @@ impl<S: Storage> Store<S> {
         let mut start = None;
         for segment in &state.segments {
             let is_sealed = segment.state == SegmentState::Sealed;
-            // Nobody knows how old a hole is.
-            if !is_sealed && state.record.quarantine.is_some() {
+            if !is_sealed && state.is_quarantined_to_end() {
                 break;
             }
             left -= bytes_of(segment);
-            let too_many = is_sealed && retention.bytes.is_some_and(|bytes| left >= bytes);
+            let waits_for_repair = !is_sealed && state.record.quarantine.is_some();
+            // A hole is no younger than what follows it, and more is not known.
+            if waits_for_repair && segment.end == segment.start {
+                continue;
+            }
+            let is_full = is_sealed || (waits_for_repair && segment.state == SegmentState::Closed);
+            let too_many = is_full && retention.bytes.is_some_and(|bytes| left >= bytes);
             let too_old = retention
                 .age_ms
                 .is_some_and(|age| is_older(segment, age, wall_ms));
@@ -51,6 +56,9 @@ impl<S: Storage> Store<S> {
     /// Moves the log start to a committed offset, and lets go of whole sealed files below
     /// it, oldest first. The newest file with a snapshot stays: what it carries is needed at
     /// the next start. Gives the log's first index then.
+    ///
+    /// Files with holes go too, once all holes are below the log start and a file behind them is sealed. That
+    /// ends the quarantine. So the same start may free more when it is stated again after a seal.
     ///
     /// Entries without offsets lie where the next record does: so those of files that end at the log
     /// start go too, even if that is where the log started before.
@@ -69,16 +77,25 @@ impl<S: Storage> Store<S> {
         let count = files_to_retire(state, offset);
         let retired: Vec<Segment> = state.segments.drain(..count).collect();
         if let Some(last) = retired.last() {
-            state.start = last.end;
+            // A hole may lie between the two.
+            state.start = state.segments.first().map_or(last.end, |it| it.start);
             state.base_state = highwater_record::Buffer::new();
-            state.epochs.forget_before(last.end.first());
+            state.epochs.forget_before(state.start.first());
         }
         let first = state.start.first();
         let mut spares = Vec::new();
         for mut segment in retired {
             state.to_close.extend(segment.file);
             state.retired.push_back(segment.sequence);
-            spares.extend(segment.let_go());
+            // What has rotted is not written to again.
+            let is_sound = !state.suspects.remove(&segment.sequence) && state.holes.is_empty();
+            spares.extend(segment.let_go().filter(|_| is_sound));
+        }
+        if !state.holes.is_empty() {
+            if state.set_holes((LogIndex(1), first.before()), &[]) {
+                self.journal.stage(group, None);
+            }
+            self.announce_closed_of(group);
         }
         self.note_spares(group, spares);
         self.dirty.insert(group);
@@ -87,20 +104,25 @@ impl<S: Storage> Store<S> {
 }
 
 fn files_to_retire(state: &Group, offset: Offset) -> usize {
-    if state.record.quarantine.is_some() {
-        return 0;
-    }
-    let below = state.segments.iter().take_while(|segment| {
+    let segments = &state.segments;
+    let newest_snapshot = segments.iter().rposition(|it| it.snapshot_at.is_some());
+    let is_spoken_for = |&behind: &usize| newest_snapshot >= Some(behind) && !state.sealing;
+    let (least, most) = match state.record.quarantine {
+        None => (0, segments.len()),
+        Some(quarantine) if quarantine.reaches_end => return 0,
+        Some(quarantine) => match state.first_sealable().filter(is_spoken_for) {
+            Some(behind_holes) => (behind_holes, segments.len()),
+            None => {
+                // The file before the damaged one stays: a start goes by its footer.
+                let begun = segments.partition_point(|it| it.start.first() <= quarantine.first);
+                (0, begun.saturating_sub(2))
+            }
+        },
+    };
+    let below = segments[least..most].iter().take_while(|segment| {
         segment.state == SegmentState::Sealed && segment.end.offset <= offset
     });
-    let newest_snapshot = state
-        .segments
-        .iter()
-        .rposition(|it| it.snapshot_at.is_some());
-    below
-        .count()
-        .min(newest_snapshot.unwrap_or(usize::MAX))
-        .min(state.segments.len())
+    (least + below.count()).min(newest_snapshot.unwrap_or(usize::MAX))
 }
 
 fn bytes_of(segment: &Segment) -> u64 {

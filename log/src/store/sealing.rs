@@ -76,8 +76,16 @@ impl<S: Storage> Store<S> {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        if state.sealing || state.dropping || state.record.quarantine.is_some() {
+        if state.sealing || state.dropping {
             return;
+        }
+        let Some(sealable) = state.first_sealable() else {
+            return;
+        };
+        for passed in &mut state.segments[..sealable] {
+            // Should it be repaired after all, its owner is asked again.
+            passed.announced = false;
+            state.to_seal.retain(|(it, _)| *it != passed.sequence);
         }
         let Some((sequence, snapshot)) = state.to_seal.front() else {
             return;

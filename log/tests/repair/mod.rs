@@ -4,6 +4,7 @@
 mod begins;
 mod directories;
 mod scrub;
+mod unsupplied;
 mod whole_files;
 
 use std::time::Duration;
@@ -647,7 +648,9 @@ fn a_mended_file_is_as_young_as_what_was_filled_in() {
         bytes: None,
         age_ms: Some(0),
     };
-    assert_eq!(node.store.retention_start(GROUP, &retention, 20_000), None);
+    // What is known to be old may go, but not the hole behind it.
+    let start = node.store.retention_start(GROUP, &retention, 20_000);
+    assert_eq!(start.map(|it| it.0), Some(180));
     assert_eq!(repair(&mut node, &healthy), []);
     let goes_at = |ms| node.store.retention_start(GROUP, &retention, ms).is_some();
     assert_eq!([20_000, 21_000].map(goes_at), [false, true]);

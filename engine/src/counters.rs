@@ -25,6 +25,8 @@ pub struct ShardCounters {
     pub repeats_missed: u64,
     /// Alarms that the log has raised.
     pub alarms: u64,
+    /// Replicas whose committed entries a peer has denied: one of the two has lost data.
+    pub contradicted: u64,
 }
 
 /// What the partitions of a shard have done since it was opened, all together.

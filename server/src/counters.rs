@@ -226,7 +226,7 @@ node_counters! {
     /// Rounds of beats that were kept and not heard of for an election timeout.
     counter beat_repeats_missed;
 
-    /// Alarms raised: damage found on the disk.
+    /// Alarms raised: damage found on the disk, or a peer that denies what is committed here.
     counter alarms;
     /// Groups of whose entries some are damaged.
     gauge quarantined;
@@ -297,7 +297,8 @@ impl NodeCounters {
         self.beat_repeats_unknown += shard.repeats_unknown;
         self.beat_repeat_exceptions += shard.repeat_exceptions;
         self.beat_repeats_missed += shard.repeats_missed;
-        // `frames_sent` are counted where they leave, by the links; `alarms` by the log, which
+        self.alarms += shard.contradicted;
+        // `frames_sent` are counted where they leave, by the links; other `alarms` by the log, which
         // knows those of its recovery too.
     }
 

@@ -1,5 +1,7 @@
 //! What is to be appended: queued when it comes, admitted in order once a turn.
 
+use std::time::Duration;
+
 use highwater_consensus::{EntryKind, LogIndex, ProposeError, ProposedEntry};
 use highwater_log::storage::Storage;
 use highwater_log::{self as log, NewEntry};
@@ -14,10 +16,14 @@ use crate::counters::count;
 use crate::io::Now;
 use crate::ops::{Batch, OpError, Outcome};
 use crate::positions::{self, Control};
-use crate::producer_state::{RememberedBatch, Verdict};
+use crate::producer_state::{ProducerFacts, RememberedBatch, Verdict};
 
 /// How many bytes may be queued in a partition before more is refused as busy.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
+
+/// After how long without room for anything the queue is refused, and all that comes until there is some. Else
+/// a few partitions whose followers are full or stalled would keep the memory that all requests need.
+const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The largest entry of a group's owner, in bytes.
 const OWNER_BYTES_MAX: usize = 8 << 20;
@@ -60,10 +66,16 @@ impl Partition {
         while let Some(mut queued) = self.queued.pop_front() {
             let bytes = queued.what.bytes();
             match self.admit(env, &mut queued) {
-                Ok(Admitted::Proposed | Admitted::Answered) => acted = true,
+                Ok(Admitted::Proposed) => (acted, self.stalled_since) = (true, None),
+                Ok(Admitted::Answered) => acted = true,
                 Ok(Admitted::NoRoom) => {
-                    self.queued.push_front(queued);
-                    break;
+                    let now = env.now.monotonic;
+                    if now < *self.stalled_since.get_or_insert(now) + STALL_MAX {
+                        self.queued.push_front(queued);
+                        break;
+                    }
+                    let busy = OpError::Busy("nothing could be appended for a long time");
+                    env.effects.done.push((queued.origin, Err(busy)));
                 }
                 Err(error) => env.effects.done.push((queued.origin, Err(error))),
             }
@@ -121,6 +133,16 @@ impl Partition {
         batches: &mut [Batch],
     ) -> Result<Admitted, OpError> {
         let headers = batches.iter().map(|batch| &batch.header);
+        // An only replica would wait in vain, and so would any for what has expired.
+        if self.producers.is_incomplete()
+            && self.spec.replicas.len() > 1
+            && env.store.has_unexpired_hole(self.group)
+            && headers.clone().any(|it| ProducerFacts::of(it).is_some())
+        {
+            return Err(OpError::Busy(
+                "what producers have written is being repaired",
+            ));
+        }
         match self.producers.check(headers) {
             Ok(Verdict::Append) => {}
             Ok(Verdict::Duplicate(original)) => {
@@ -253,7 +275,7 @@ impl Partition {
         if end <= self.positions.high_watermark() {
             effects.done.push((origin, Ok(outcome)));
         } else {
-            self.waiting.await_original(end, origin, outcome);
+            self.waiting.await_original(end, origin, outcome, effects);
         }
     }
 

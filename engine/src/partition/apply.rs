@@ -201,12 +201,17 @@ impl Partition {
     }
 
     fn committed<S: Storage>(&mut self, env: &mut Env<'_, S>, index: LogIndex) {
+        let was_before_start = self.positions.high_watermark() <= self.log_start_offset;
         let advance = self.positions.commit(index);
         self.producers.commit(index);
         env.store.commit(self.group, positions::index_to_log(index));
         if let Some(offset) = advance.log_start {
             self.is_log_start_ahead &= offset < self.log_start_offset;
             self.apply_log_start(env, offset);
+        }
+        if was_before_start {
+            // As after a start: the last life may have ended amid its unlinking.
+            self.restate_log_start(env);
         }
         let high_watermark = self.positions.high_watermark();
         self.waiting.committed(index, high_watermark, env.effects);
@@ -219,9 +224,27 @@ impl Partition {
             return;
         }
         self.log_start_offset = offset;
-        match env.store.set_log_start(self.group, offset) {
+        self.free_files(env);
+    }
+
+    /// For files that had to stay when the log start passed them.
+    pub(super) fn restate_log_start<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        // Entries without offsets go with them, and consensus must know that those are committed.
+        let is_settled = self.positions.high_watermark() > self.log_start_offset
+            || self.positions.committed() == self.raft.last().index;
+        if is_settled && self.log_start_offset > Offset::ZERO {
+            self.free_files(env);
+        }
+    }
+
+    fn free_files<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        let had_hole = env.store.first_hole(self.group).is_some();
+        match env.store.set_log_start(self.group, self.log_start_offset) {
             Ok(first) => self.raft.handle_log_start(positions::index_from_log(first)),
-            Err(error) => self.freeze(error.to_string()),
+            Err(error) => return self.freeze(error.to_string()),
+        }
+        if had_hole && env.store.first_hole(self.group).is_none() {
+            self.became_whole();
         }
     }
 
@@ -279,6 +302,7 @@ impl Partition {
         self.restart_making_way();
         self.round = Round::default();
         self.refusals = Refusals::None;
+        self.stalled_since = None;
         self.note_role(env.now.monotonic, role);
         self.waiting.leadership_lost(env.effects);
         self.waiting.wake_watchers(env.effects);

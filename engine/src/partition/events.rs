@@ -40,6 +40,7 @@ impl Partition {
     /// the next. Only now and then it would be more than can be kept, and unlinked all at once.
     pub(crate) fn handle_sealed<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         if self.frozen.is_none() {
+            self.restate_log_start(env);
             self.look_for_surplus(env);
         }
     }
@@ -47,6 +48,7 @@ impl Partition {
     /// Consensus has its log whole again.
     pub(super) fn quarantine_ended<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         tracing::info!(group = self.group.0, "quarantine ended");
+        self.producers.mended();
         if let Err(error) = env.store.end_quarantine(self.group) {
             self.freeze(error.to_string());
         }
@@ -55,7 +57,13 @@ impl Partition {
     /// What was bad may have gone with what was cut. Of a hole that was found while it ran only
     /// the log knows, so that consensus does not say that it has ended.
     pub(super) fn holes_cut<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        if !self.raft.is_quarantined() && env.store.first_hole(self.group).is_none() {
+        if env.store.first_hole(self.group).is_some() {
+            return;
+        }
+        if self.raft.is_quarantined() {
+            // It goes by the first hole of the start, which may have been filled since.
+            self.raft.handle_repaired();
+        } else {
             self.quarantine_ended(env);
         }
     }

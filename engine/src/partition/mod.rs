@@ -35,7 +35,7 @@ use highwater_log::storage::Storage;
 use highwater_log::{self as log, Store};
 use highwater_record::{Buffer, BufferPool, Offset};
 
-use crate::counters::PartitionCounters;
+use crate::counters::{PartitionCounters, ShardCounters};
 use crate::io::{LeaderHint, Now, ShardId, Ticket};
 use crate::ops::{GroupConfig, GroupId, GroupSpec, OpId, OpResult, ReplicaStatus};
 use crate::peer::Section;
@@ -142,6 +142,8 @@ pub(crate) struct Partition {
     /// Produces and proposals not yet admitted, in order.
     queued: VecDeque<Queued>,
     queued_bytes: usize,
+    /// Since when none of them has found room.
+    stalled_since: Option<Duration>,
     /// Bytes of entries that consensus may put out as appends in this step, as they came: in the
     /// order in which it puts them out, or nearly.
     arriving: VecDeque<Arriving>,
@@ -162,6 +164,8 @@ pub(crate) struct Partition {
     closed: VecDeque<(log::Sequence, log::LogIndex)>,
     /// The disk holds something that contradicts the leader: this replica takes part no more.
     frozen: Option<String>,
+    /// Whether a peer has denied what is committed here. It does so with each beat, and that is one alarm.
+    was_contradicted: bool,
     retention_due: Duration,
     /// Whether a follower has said busy since the last look for what may go.
     was_follower_busy: bool,
@@ -200,6 +204,7 @@ impl Partition {
             waiting: Waiting::default(),
             queued: VecDeque::new(),
             queued_bytes: 0,
+            stalled_since: None,
             arriving: VecDeque::new(),
             bases: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -211,6 +216,7 @@ impl Partition {
             admitted_end: None,
             closed: restored.closed,
             frozen: None,
+            was_contradicted: false,
             retention_due: now.monotonic + retention::INTERVAL,
             was_follower_busy: false,
             supplier: repair::Supplier::default(),
@@ -271,11 +277,19 @@ impl Partition {
         let retention = self.is_leader().then_some(self.retention_due);
         let held_until = self.waiting.held_until();
         let (giving_back, round) = (self.next_giving_back(), self.next_round());
-        let backlog = self.next_look_at_backlog();
-        [election, retention, held_until, giving_back, round, backlog]
-            .into_iter()
-            .flatten()
-            .min()
+        let (backlog, way) = (self.next_look_at_backlog(), self.next_making_way());
+        [
+            election,
+            retention,
+            held_until,
+            giving_back,
+            round,
+            backlog,
+            way,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// How the replica stands.
@@ -321,6 +335,7 @@ impl Partition {
         from: NodeId,
         session: Session,
         section: Section,
+        counters: &mut ShardCounters,
     ) {
         if self.frozen.is_some() {
             return;
@@ -363,8 +378,15 @@ impl Partition {
         let handled = self
             .raft
             .handle_message(now.monotonic, from, session, message);
-        if let Err(error) = handled {
-            tracing::debug!(group = self.group.0, %error, "message ignored");
+        match handled {
+            Ok(()) => {}
+            // It does not freeze: it may be the one that is right.
+            Err(error @ consensus::MessageError::Diverged { .. }) if !self.was_contradicted => {
+                tracing::error!(group = self.group.0, %error, "replicas have diverged");
+                self.was_contradicted = true;
+                counters.contradicted += 1;
+            }
+            Err(error) => tracing::debug!(group = self.group.0, %error, "message ignored"),
         }
     }
 

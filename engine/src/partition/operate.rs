@@ -169,6 +169,15 @@ impl Partition {
         }
     }
 
+    /// Before it has committed in its term a leader's high watermark may lie behind what an earlier one
+    /// has told. So it may in the turn of that commit, until the outputs of consensus are applied.
+    fn check_offsets_are_known(&self) -> Result<(), OpError> {
+        match self.raft.term_at(self.positions.committed()) == Some(self.raft.term()) {
+            true => Ok(()),
+            false => Err(OpError::OffsetNotAvailable),
+        }
+    }
+
     fn delete_records<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -179,6 +188,8 @@ impl Partition {
         let target = before.unwrap_or(high_watermark);
         if !self.is_leader() {
             env.effects.done.push((origin, Err(self.not_leader())));
+        } else if let Err(error) = self.check_offsets_are_known() {
+            env.effects.done.push((origin, Err(error)));
         } else if target > high_watermark {
             let error = self.out_of_range(target);
             env.effects.done.push((origin, Err(error)));
@@ -201,13 +212,7 @@ impl Partition {
         } else {
             Err(self.not_leader())
         };
-        // Before it has committed in its term a leader's high watermark may lie behind what an
-        // earlier one has told.
-        let checked = checked.and_then(|()| match self.raft.leads_with_commit() {
-            true => Ok(()),
-            false => Err(OpError::OffsetNotAvailable),
-        });
-        if let Err(error) = checked {
+        if let Err(error) = checked.and_then(|()| self.check_offsets_are_known()) {
             return env.effects.done.push((origin, Err(error)));
         }
         match spec {

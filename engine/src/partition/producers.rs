@@ -56,6 +56,8 @@ struct Mending {
     at: LogIndex,
     snapshot: Vec<u8>,
     batches: BTreeMap<LogIndex, Appended>,
+    /// Whether a hole lies behind the snapshot.
+    lacks_batches: bool,
 }
 
 /// How many batches are remembered while a log has holes. With more, what producers have written
@@ -75,13 +77,14 @@ impl Producers {
         }
     }
 
-    /// The same, of a log with holes: what is appended from now on is remembered until
+    /// The same, of a log with holes up to `last`: what is appended from now on is remembered until
     /// [`mended`](Producers::mended).
-    pub(super) fn with_holes(mut self, snapshot: &[u8]) -> Producers {
+    pub(super) fn with_holes(mut self, snapshot: &[u8], last: LogIndex) -> Producers {
         self.mending = Some(Box::new(Mending {
             at: self.at,
             snapshot: snapshot.to_vec(),
             batches: BTreeMap::new(),
+            lacks_batches: last > self.at,
         }));
         self
     }
@@ -116,6 +119,11 @@ impl Producers {
     /// The shard's count, for a state that replaces this one.
     pub(super) fn count(&self) -> ProducerCount {
         self.count.clone()
+    }
+
+    /// Whether a batch that seems new may be one that lies in a hole.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.mending.as_ref().is_some_and(|it| it.lacks_batches)
     }
 
     /// Whether batches may be appended one behind the other, or repeat what was appended before.

@@ -23,7 +23,10 @@ const SUPPLY_BYTES_MAX: u32 = 1 << 20;
 /// asked every second.
 const HOLE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A leader's way out, when its log has a hole.
+/// How often that doubles at most, once for each round of all replicas: they may all lack the same.
+const DOUBLINGS_MAX: usize = 5;
+
+/// A leader's way out, when its log has a hole or it can commit nothing.
 #[derive(Debug, Default)]
 pub(super) struct MakingWay {
     /// When it is to hand over; nothing while the log is whole, or another leads.
@@ -34,6 +37,8 @@ pub(super) struct MakingWay {
     reached: Reached,
     /// It says nothing more while it leads, so that it soon does not.
     is_silent: bool,
+    /// The followers that have said busy before anything was committed in its term.
+    busy: Vec<NodeId>,
 }
 
 /// What moves while a leader is of use: the commit index, and what each follower holds.
@@ -178,10 +183,16 @@ impl Partition {
             tracing::warn!(group = self.group.0, %error, "terms of the repaired log");
         }
         if is_whole {
-            tracing::info!(group = self.group.0, "the log is whole again");
-            self.producers.mended();
-            self.raft.handle_repaired();
+            self.became_whole();
         }
+    }
+
+    /// The last hole is filled, or has gone with retention.
+    pub(super) fn became_whole(&mut self) {
+        tracing::info!(group = self.group.0, "the log is whole again");
+        self.producers.mended();
+        self.making_way.turns = 0;
+        self.raft.handle_repaired();
     }
 }
 
@@ -213,17 +224,20 @@ impl Partition {
 impl Partition {
     /// A leader with a hole cannot serve all that is committed, nor bring others up to date with
     /// it; its owner may lack just that to go on. Another replica may have it, so it hands over:
-    /// to each that has all of the log's end in turn, since which of them are whole it cannot know.
+    /// to each that keeps up in turn, since which of them are whole it cannot know.
     /// Without such a one it goes on, for most of a log is better than none; but if nothing moves
-    /// any more, then what is lost is what the others wait for, and it falls silent.
+    /// any more, then what is lost is what the others wait for, and it falls silent. So does
+    /// one that is [ahead of all room](Self::is_ahead_of_room).
     pub(super) fn make_way<S: Storage>(&mut self, env: &Env<'_, S>) {
         let now = env.now.monotonic;
-        if !self.is_leader() || env.store.first_hole(self.group).is_none() {
+        let has_hole = self.is_leader() && env.store.first_hole(self.group).is_some();
+        if !has_hole && !self.is_ahead_of_room() {
             self.making_way.due = None;
             return;
         }
         let Some(due) = self.making_way.due else {
-            self.making_way.due = Some(now + HOLE_PATIENCE);
+            let rounds = self.making_way.turns / self.spec.replicas.len();
+            self.making_way.due = Some(now + HOLE_PATIENCE * (1 << rounds.min(DOUBLINGS_MAX)));
             self.making_way.reached = self.reached();
             return;
         };
@@ -234,13 +248,15 @@ impl Partition {
         let reached = self.reached();
         let has_moved = reached != self.making_way.reached;
         self.making_way.reached = reached;
-        let last = self.raft.last().index;
+        let (commit, last) = (self.raft.commit_index(), self.raft.last().index);
+        // Under load something is always in flight. A transfer waits for that.
+        let needed = if has_moved { commit } else { last };
         let others = self.spec.replicas.iter().copied();
         let others: Vec<NodeId> = others
-            .filter(|&node| self.raft.match_index(node) == Some(last))
+            .filter(|&node| has_hole && self.raft.match_index(node) >= Some(needed))
             .collect();
         if others.is_empty() {
-            if !has_moved && self.raft.commit_index() < last {
+            if !has_moved && commit < last {
                 self.fall_silent();
             }
             return;
@@ -256,6 +272,25 @@ impl Partition {
         );
     }
 
+    /// When [`make_way`](Self::make_way) is due.
+    pub(super) fn next_making_way(&self) -> Option<Duration> {
+        self.making_way.due
+    }
+
+    pub(super) fn note_busy(&mut self, follower: NodeId) {
+        if !self.raft.leads_with_commit() && !self.making_way.busy.contains(&follower) {
+            self.making_way.busy.push(follower);
+        }
+    }
+
+    /// Whether its no-op lies behind records that a quorum of followers has no room for. Then it commits
+    /// nothing, and so serves and frees nothing. One of them can, by its shorter log.
+    fn is_ahead_of_room(&self) -> bool {
+        let busy = self.making_way.busy.iter();
+        let there = busy.filter_map(|&it| self.raft.session_of(it));
+        there.count() > self.spec.replicas.len() / 2 && !self.raft.leads_with_commit()
+    }
+
     fn reached(&self) -> Reached {
         let replicas = self.spec.replicas.iter();
         Reached {
@@ -267,7 +302,10 @@ impl Partition {
     /// The others take it for dead and choose among themselves; it hears of no quorum any more,
     /// and by that follows before long. To consensus its messages are lost, which is always safe.
     fn fall_silent(&mut self) {
-        tracing::warn!(group = self.group.0, "nothing moves past a hole: silent");
+        tracing::warn!(
+            group = self.group.0,
+            "nobody gets past a hole or a full disk: silent"
+        );
         self.making_way.is_silent = true;
     }
 
@@ -280,6 +318,7 @@ impl Partition {
     pub(super) fn restart_making_way(&mut self) {
         self.making_way.due = None;
         self.making_way.is_silent = false;
+        self.making_way.busy.clear();
     }
 }
 

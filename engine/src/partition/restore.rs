@@ -43,8 +43,9 @@ impl Restored {
     ) -> Result<Restored, RestoreError> {
         let state = state_of(&recovered)?;
         let mut producers = Producers::restored(state.producers_at, &state.producers, count)?;
-        if recovered.quarantine.is_some() {
-            producers = producers.with_holes(&state.producers);
+        if let Some(quarantine) = &recovered.quarantine {
+            let last = quarantine.holes.last().map_or(quarantine.first, |it| it.1);
+            producers = producers.with_holes(&state.producers, positions::index_from_log(last));
         }
         let before = positions::index_from_log(recovered.start.before.index);
         let mut positions = Positions::new(before, recovered.start.offset);

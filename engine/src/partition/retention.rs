@@ -82,6 +82,7 @@ impl Partition {
             return;
         }
         self.was_follower_busy = true;
+        self.note_busy(to);
         let (group, offset) = (self.group, self.log_start_offset);
         if offset > Offset::ZERO {
             // A version that does not know this section drops its frame: not one with beats, then.

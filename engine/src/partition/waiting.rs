@@ -14,6 +14,9 @@ use crate::producer_state::ProducerError;
 /// How many operations of one kind may wait in a partition; more are refused as busy.
 pub(super) const WAITING_MAX: usize = 16_384;
 
+/// How many retries of one batch wait for its commit. Its producer has given up all but the last.
+const RETRIES_MAX: usize = 4;
+
 /// Something to be appended that has not been admitted yet.
 #[derive(Debug)]
 pub(super) struct Queued {
@@ -104,11 +107,19 @@ impl Waiting {
     }
 
     /// `outcome` is the answer once the high watermark has reached `end`.
-    pub(super) fn await_original(&mut self, end: Offset, origin: Origin, outcome: Outcome) {
-        self.duplicates
-            .entry(end)
-            .or_default()
-            .push((origin, outcome));
+    pub(super) fn await_original(
+        &mut self,
+        end: Offset,
+        origin: Origin,
+        outcome: Outcome,
+        effects: &mut Effects,
+    ) {
+        let retries = self.duplicates.entry(end).or_default();
+        if retries.len() == RETRIES_MAX {
+            let (oldest, _) = retries.remove(0);
+            effects.done.push((oldest, Err(OpError::Indefinite)));
+        }
+        retries.push((origin, outcome));
     }
 
     /// Everything up to `index` is committed, and the high watermark is there.

@@ -264,7 +264,8 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 match self.partitions.get_mut(&group) {
                     Some(partition) => {
                         self.kept.tell(partition);
-                        partition.handle_section(&mut self.store, now, from, session, of_group);
+                        let (store, counters) = (&mut self.store, &mut self.counters);
+                        partition.handle_section(store, now, from, session, of_group, counters);
                         self.dirty.insert(group);
                     }
                     None => self.counters.sections_ignored += 1,

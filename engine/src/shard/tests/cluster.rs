@@ -655,6 +655,12 @@ impl Cluster {
         self.restart_on(number, |disk| disk.roll_back(path, older).unwrap());
     }
 
+    /// The power fails, and a file of an older copy of the disk is there again.
+    pub(super) fn restart_with(&mut self, number: u32, path: &str, older: &MemoryDisk) {
+        let contents = older.contents(path).unwrap();
+        self.restart_on(number, |disk| disk.put(path, &contents).unwrap());
+    }
+
     /// The power fails, and what was once written is rotten when it comes back.
     pub(super) fn restart_rotten(&mut self, number: u32, path: &str, found: &[u8]) {
         self.rot(number, path, found);

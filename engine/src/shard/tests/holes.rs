@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use highwater_consensus::LogIndex;
 
-use super::cluster::Cluster;
-use super::{fetch, node, produce};
-use crate::ops::{GroupConfig, Op, Outcome};
+use super::cluster::{Cluster, batch_of};
+use super::{fetch, node, produce, produce_as, produced};
+use crate::ops::{GroupConfig, Op, OpError, Outcome, Produce};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -198,4 +198,149 @@ fn f17_a_replica_with_a_file_rolled_back_does_not_count_until_it_has_rejoined() 
     let_lead(&mut cluster, 2);
     assert_eq!(cluster.status(2).high_watermark.0, 4);
     assert!(serves_all(&mut cluster, 2));
+}
+
+#[test]
+fn a_leader_makes_way_though_something_is_always_in_flight() {
+    let mut cluster = damaged(&[1]);
+    let_lead(&mut cluster, 1);
+    for _ in 0..1_000 {
+        cluster.push(1, produce("more"));
+        cluster.turn_after(1, SECOND / 100);
+        cluster.round();
+    }
+    assert!(!cluster.status(1).is_leader);
+}
+
+#[test]
+fn a_batch_in_a_hole_is_not_appended_again() {
+    let batches = vec![batch_of(&"value".repeat(500), Some((7, 0)))];
+    let batch = Op::Produce(Produce { batches });
+    let mut cluster = Cluster::new(3);
+    cluster.elect(3);
+    assert_eq!(produced(cluster.ask(3, batch.clone())), 0);
+    produced(cluster.ask(3, produce("behind it")));
+    cluster.run(SECOND);
+    cluster.drop_supplies(true);
+    cluster.restart_rotten(1, "groups/5/0000000001.log", b"value");
+    cluster.run(SECOND);
+    let_lead(&mut cluster, 1);
+    let again = cluster.ask(1, batch.clone());
+    assert!(matches!(again, Some(Err(OpError::Busy(_)))), "{again:?}");
+    cluster.drop_supplies(false);
+    cluster.run_until(|cluster| cluster.report(1).gauges.quarantined == 0);
+    assert_eq!(produced(cluster.ask(1, batch)), 0);
+}
+
+fn keeping(retention_bytes: Option<u64>) -> GroupConfig {
+    GroupConfig {
+        segment_bytes: 64 << 10,
+        retention_bytes,
+        ..GroupConfig::default()
+    }
+}
+
+/// A record a second, each with its offset in it.
+fn write(cluster: &mut Cluster, records: usize) {
+    for _ in 0..records {
+        let leader = cluster.status(1).leader.map_or(1, |it| it.0);
+        let offset = cluster.status(leader).log_end_offset.0;
+        let value = format!("record {offset};{}", "x".repeat(5_000));
+        produced(cluster.ask(leader, produce(&value)));
+        cluster.run(SECOND);
+    }
+}
+
+/// Node 1 becomes whole, and small, and stays so.
+fn outgrows_its_hole(mut cluster: Cluster) {
+    assert_eq!(cluster.report(1).gauges.quarantined, 1);
+    cluster.configure(keeping(Some(128 << 10)));
+    write(&mut cluster, 150);
+    for _ in 0..2 {
+        assert_eq!(cluster.report(1).gauges.quarantined, 0);
+        let mut files = cluster.disk(1).files();
+        files.retain(|path| path.starts_with("groups/"));
+        assert!(files.len() <= 6, "{files:?}");
+        cluster.restart(1);
+    }
+}
+
+#[test]
+fn a_hole_that_no_peer_fills_goes_with_retention() {
+    outgrows_its_hole(damaged(&[1]));
+}
+
+/// In an old file, in the last one that is sealed, and in the one that is written.
+#[test]
+fn an_only_replica_serves_all_but_its_hole_until_that_expires() {
+    for (file, offset) in [(1, 5), (3, 27), (4, 37)] {
+        let mut cluster = Cluster::new(1);
+        cluster.configure(keeping(None));
+        write(&mut cluster, 40);
+        let path = format!("groups/5/{file:010}.log");
+        cluster.rot(1, &path, format!("record {offset};").as_bytes());
+        // A hole in a sealed file is known only to the second start.
+        for _ in 0..2 {
+            cluster.restart(1);
+            cluster.run(10 * SECOND);
+            for at in 0..40 {
+                let answer = cluster.ask(1, fetch(at));
+                let is_served =
+                    matches!(&answer, Some(Ok(Outcome::Fetched(it))) if !it.spans.is_empty());
+                assert_eq!(is_served, at != offset, "{offset}, {at}: {answer:?}");
+            }
+            cluster.run(SECOND);
+        }
+        produced(cluster.ask(1, produce_as(7, 0)));
+        outgrows_its_hole(cluster);
+    }
+}
+
+/// Nobody can fill such a hole, and so it cannot be cut either.
+#[test]
+fn a_hole_across_the_end_of_what_others_have_is_left_by_a_base() {
+    let mut cluster = Cluster::new(3);
+    cluster.configure(keeping(None));
+    produced(cluster.ask(1, produce("rotten, and held by all")));
+    cluster.drop_appends(true);
+    cluster.submit(1, produce("rotten, and held by one"));
+    cluster.submit(1, produce("held by one"));
+    cluster.cut(1);
+    cluster.run(SECOND);
+    cluster.drop_appends(false);
+    cluster.restart_rotten(1, "groups/5/0000000001.log", b"rotten");
+    let leader = cluster.run_until_led_by_other(1);
+    cluster.mend(1);
+    cluster.run(SECOND);
+    write(&mut cluster, 60);
+    assert!(cluster.status(1).commit_index < cluster.status(leader).commit_index);
+    outgrows_its_hole(cluster);
+}
+
+#[test]
+fn a_log_is_whole_when_one_hole_is_filled_and_the_other_cut() {
+    let mut cluster = Cluster::new(3);
+    cluster.configure(keeping(None));
+    write(&mut cluster, 40);
+    cluster.drop_appends(true);
+    cluster.submit(1, produce("rotten, and held by one"));
+    cluster.submit(1, produce("held by one"));
+    cluster.cut(1);
+    cluster.run(SECOND);
+    cluster.rot(1, "groups/5/0000000004.log", b"rotten");
+    cluster.restart_without(1, "groups/5/0000000002.log");
+    cluster.run_until_led_by_other(1);
+    cluster.mend(1);
+    cluster.run_until(|cluster| cluster.report(1).log.repaired_files == 1);
+    cluster.drop_appends(false);
+    cluster.run_until(|cluster| cluster.report(1).gauges.quarantined == 0);
+}
+
+#[test]
+fn replicas_that_lack_the_same_take_turns_ever_more_slowly() {
+    let mut cluster = damaged(&[1, 2]);
+    cluster.cut(3);
+    cluster.run(600 * SECOND);
+    let terms = cluster.status(1).leader_epoch.get();
+    assert!((10..40).contains(&terms), "{terms}");
 }

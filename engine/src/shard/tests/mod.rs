@@ -19,7 +19,7 @@ mod windows;
 
 use std::time::Duration;
 
-use highwater_consensus::{LogIndex, NodeId};
+use highwater_consensus::{LogIndex, Message, NodeId, Term};
 use highwater_log::{Chain, Entry, EntryId, EntryKind};
 use highwater_record::{Budget, BufferPool, LeaderEpoch, Offset};
 
@@ -642,4 +642,60 @@ fn planted_a_queue_has_no_bound() {
         crate::mutants::Mutant::QueueUnbounded,
         what_waits_to_be_appended_is_bounded_and_the_rest_is_refused,
     );
+}
+
+#[test]
+fn a_leader_that_contradicts_what_is_committed_raises_one_alarm() {
+    let mut cluster = Cluster::new(3);
+    produced(cluster.ask(1, produce("a")));
+    cluster.run(SECOND);
+    let (term, commit) = (Term::new(9).unwrap(), cluster.status(2).commit_index);
+    let message = Message::Append {
+        term,
+        window: u64::MAX,
+        previous: highwater_consensus::EntryId {
+            term,
+            index: commit,
+        },
+        entries: Vec::new(),
+        commit,
+    };
+    let (group, entries) = (cluster::GROUP, Vec::new());
+    let section = crate::peer::Section::Append {
+        group,
+        message,
+        entries,
+    };
+    (0..3).for_each(|_| cluster.forge(1, 2, &section));
+    assert_eq!(cluster.report(2).shard.contradicted, 1);
+}
+
+/// Whichever turn it comes in, also that of the first commit.
+#[test]
+fn a_new_leader_does_not_answer_by_what_it_has_yet_to_apply() {
+    for op in [
+        list(OffsetSpec::MaxTimestamp),
+        Op::DeleteRecords { before: None },
+    ] {
+        let mut cluster = Cluster::new(3);
+        produced(cluster.ask(1, produce("a")));
+        cluster.drop_appends(true);
+        cluster.restart(1);
+        cluster.elect(1);
+        cluster.drop_appends(false);
+        let mut asked = Vec::new();
+        while cluster.status(1).high_watermark == Offset::ZERO {
+            asked.push(cluster.push(1, op.clone()));
+            cluster.turn_after(1, SECOND / 100);
+            cluster.round();
+        }
+        cluster.run(SECOND);
+        for answer in asked.into_iter().map(|it| cluster.answer(it).unwrap()) {
+            match answer {
+                Ok(Outcome::Listed { offset, .. }) => assert_eq!(offset, Some(Offset(0))),
+                Ok(Outcome::LogStart { log_start_offset }) => assert_eq!(log_start_offset.0, 1),
+                other => assert_eq!(other, Err(OpError::OffsetNotAvailable)),
+            }
+        }
+    }
 }

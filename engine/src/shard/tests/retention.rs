@@ -237,3 +237,26 @@ fn an_election_is_not_the_latest_record() {
         Some(1)
     );
 }
+
+fn first_file(cluster: &Cluster) -> String {
+    let files = cluster.disk(2).files().into_iter();
+    files
+        .filter(|it| it.starts_with("groups/5/"))
+        .min()
+        .unwrap()
+}
+
+#[test]
+fn a_file_that_was_kept_for_its_footer_goes_with_the_next_one() {
+    let mut cluster = filled(60 * MINUTE);
+    cluster.ask(1, Op::DeleteRecords { before: None });
+    cluster.run(MINUTE);
+    let (kept, older) = (first_file(&cluster), cluster.disk(2));
+    for _ in 0..40 {
+        cluster.ask(1, produce(&"x".repeat(5_000)));
+    }
+    cluster.run_until(|cluster| first_file(cluster) != kept);
+    // And again, if a crash has brought it back.
+    cluster.restart_with(2, &kept, &older);
+    cluster.run_until(|cluster| first_file(cluster) != kept);
+}

@@ -196,3 +196,46 @@ fn deleting_what_only_the_leader_has_let_go_of_needs_a_commit() {
     let answer = cluster.ask(1, Op::DeleteRecords { before });
     assert!(!matches!(answer, Some(Ok(_))), "{answer:?}");
 }
+
+/// Its no-op lies behind records for which nobody has room.
+#[test]
+fn f28_a_new_leader_that_can_commit_nothing_makes_way() {
+    let mut cluster = filled(&[2, 3], 0);
+    keep_producing(&mut cluster, 2);
+    assert!(!has_caught_up(&cluster, 1));
+    let committed = cluster.status(1).high_watermark;
+    cluster.restart(1);
+    cluster.elect(1);
+    cluster.configure(config(Some(256 << 10)));
+    cluster.run(60 * SECOND);
+    let leader = cluster.status(1).leader.unwrap().0;
+    assert!(produced(cluster.ask(leader, record())) >= committed.0);
+}
+
+#[test]
+fn what_is_queued_while_nothing_commits_gives_its_memory_back() {
+    let mut cluster = filled(&[2, 3], 0);
+    cluster.submit_together(1, (0..800).map(|_| record()));
+    cluster.submit_together(1, (0..100).map(|_| record()));
+    let queued = cluster.submit(1, record());
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.answer(queued), None);
+    cluster.run(6 * SECOND);
+    for answer in [cluster.answer(queued), cluster.ask(1, record())] {
+        assert!(matches!(answer, Some(Err(OpError::Busy(_)))), "{answer:?}");
+    }
+    (2..=3).for_each(|number| cluster.leave_room(number, 1 << 30));
+    cluster.run_until(|cluster| has_caught_up(cluster, 1));
+    produced(cluster.ask(1, record()));
+}
+
+#[test]
+fn retries_of_what_is_not_committed_do_not_pile_up() {
+    let mut cluster = filled(&[2, 3], 0);
+    keep_producing(&mut cluster, 2);
+    let tries = (0..100).map(|_| cluster.submit(1, super::produce_as(7, 0)));
+    let mut waiting: Vec<_> = tries.collect();
+    let last = waiting[99];
+    waiting.retain(|&it| cluster.answer(it) != Some(Err(OpError::Indefinite)));
+    assert!(waiting.len() < 10 && waiting.contains(&last), "{waiting:?}");
+}

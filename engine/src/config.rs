@@ -391,6 +391,11 @@ impl TopicConfigs {
                 && behind <= self.number(TIMESTAMP_BEFORE_MAX_MS))
     }
 
+    /// Whether a record can be too old. By default none is.
+    pub(crate) fn limits_age(&self) -> bool {
+        self.own.contains_key(TIMESTAMP_BEFORE_MAX_MS)
+    }
+
     fn text(&self, name: &'static str) -> &str {
         let own = self.own.get(name).map(String::as_str);
         own.unwrap_or_else(|| ConfigKey::find(name).expect("a name of the table").default)

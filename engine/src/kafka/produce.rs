@@ -307,6 +307,12 @@ fn check(
     if !configs.log_append_time() {
         check_timestamp(header.base_timestamp(), configs, now)?;
         check_timestamp(truth.unwrap_or(header.max_timestamp()), configs, now)?;
+        // The oldest record may be any, and to find it takes a second walk.
+        if truth.is_some() && configs.limits_age() {
+            let records = batch.records_in(batch.body(), &limits).flatten();
+            let oldest = records.map(|it| it.timestamp).filter(|&it| it != -1).min();
+            check_timestamp(oldest.unwrap_or(-1), configs, now)?;
+        }
     }
     match truth {
         Some(truth) if truth != header.max_timestamp() && !configs.log_append_time() => {

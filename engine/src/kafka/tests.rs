@@ -99,6 +99,10 @@ impl Bench {
         let mut configs = TopicConfigs::default();
         let size = ConfigChange::Set("65536");
         configs.change("max.message.bytes", size, 1).unwrap();
+        let day = ConfigChange::Set("86400000");
+        configs
+            .change("message.timestamp.before.max.ms", day, 1)
+            .unwrap();
         Self {
             service: KafkaService::new(Topics {
                 partitions,
@@ -282,7 +286,13 @@ fn what_may_not_be_appended_never_reaches_a_partition() {
     let large = Bytes::from(vec![0_u8; 1 << 17]);
     let mut builder = RecordBatchBuilder::new(Compression::None, 1 << 20);
     builder.append(WALL_MS, None, Some(&large), &[]).unwrap();
+    let mut with_an_old_one = RecordBatchBuilder::new(Compression::None, 1 << 20);
+    for timestamp in [WALL_MS, WALL_MS - 86_400_001, WALL_MS] {
+        with_an_old_one.append(timestamp, None, None, &[]).unwrap();
+    }
+    let with_an_old_one = Bytes::from(with_an_old_one.seal().unwrap());
     let cases = [
+        (0, with_an_old_one, ErrorCode::InvalidTimestamp),
         (0, Bytes::from(twice), ErrorCode::InvalidRecord),
         (0, Bytes::from(broken), ErrorCode::CorruptMessage),
         (

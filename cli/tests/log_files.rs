@@ -275,3 +275,18 @@ fn a_directory_in_use_is_refused() {
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(stderr.contains("stop the node first"), "{stderr}");
 }
+
+#[test]
+fn a_group_that_is_not_there_is_not_called_whole() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    write(&data);
+    for action in ["dump", "verify"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+        command
+            .args(["log", action])
+            .arg(&data)
+            .args(["--group", "4"]);
+        assert_eq!(command.output().unwrap().status.code(), Some(5));
+    }
+}

@@ -99,6 +99,18 @@ impl Selection {
         self.select(inspector.groups())
     }
 
+    /// Else a mistyped number would look like a group without entries, or without damage.
+    fn check(&self, inspector: &Inspector<PortableStorage>) -> Result<(), Failure> {
+        let there = inspector.groups();
+        match self.group.iter().find(|&&it| !there.contains(&GroupId(it))) {
+            None => Ok(()),
+            Some(group) => {
+                let message = format!("{} has no group {group}", self.directory.display());
+                Err(Failure::new(Kind::NotFound, message))
+            }
+        }
+    }
+
     fn select(&self, mut groups: Vec<GroupId>) -> Vec<GroupId> {
         if !self.group.is_empty() {
             groups.retain(|group| self.group.contains(&group.0));

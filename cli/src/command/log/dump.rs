@@ -38,6 +38,7 @@ pub(super) fn run(selection: &Selection, printer: Printer) -> Result<(), Failure
             })
         },
     )?;
+    selection.check(&inspector)?;
     let groups = selection.groups(&inspector);
     for record in groups
         .iter()

@@ -24,6 +24,10 @@ pub(super) fn run(arguments: &Verify, printer: Printer) -> Result<(), Failure> {
         repair::run(&selection.directory, &mut inspector, printer)?;
     }
     let mut inspector = selection.inspector()?;
+    // A comparison says so itself, if only the other has a group.
+    if arguments.against.is_none() {
+        selection.check(&inspector)?;
+    }
     let topics = selection.topics(&mut inspector)?;
     let mut damages = verify(selection, &mut inspector, &topics, printer)?;
     if let Some(path) = &arguments.against {

@@ -65,8 +65,11 @@ pub struct ClusterPlan {
     /// Elsewhere than on loopback a node starts with `insecure_no_auth` only, which whoever starts
     /// it must set.
     pub hosts: Vec<IpAddr>,
-    /// Kafka's port of node 0; node n listens n higher if it shares the address, for peers 100
-    /// and for metrics 200 higher than that.
+    /// The names or addresses that clients reach them by, if not those of `hosts`: none, one for all,
+    /// or one for each.
+    pub advertised_hosts: Vec<String>,
+    /// Kafka's port of the first node on an address; the others there follow. Peers are listened
+    /// for 100 higher, and node n tells its metrics 200 + n above this.
     pub base_port: u16,
 }
 
@@ -75,6 +78,7 @@ impl Default for ClusterPlan {
         Self {
             nodes: 3,
             hosts: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)],
+            advertised_hosts: Vec::new(),
             base_port: 9092,
         }
     }
@@ -178,9 +182,11 @@ fn check_nodes(nodes: u32) -> Result<(), SetupError> {
 /// [`SetupError`]; what was made by then stays and can be removed.
 pub fn make_cluster(folder: &Path, plan: &ClusterPlan) -> Result<Vec<PathBuf>, SetupError> {
     check_nodes(plan.nodes)?;
-    if plan.hosts.len() != 1 && u32::try_from(plan.hosts.len()) != Ok(plan.nodes) {
-        let (hosts, nodes) = (plan.hosts.len(), plan.nodes);
-        return Err(SetupError::Hosts { hosts, nodes });
+    for hosts in [plan.hosts.len(), plan.advertised_hosts.len().max(1)] {
+        let nodes = plan.nodes;
+        if hosts != 1 && u32::try_from(hosts) != Ok(nodes) {
+            return Err(SetupError::Hosts { hosts, nodes });
+        }
     }
     let last = u64::from(plan.base_port) + u64::from(METRICS_ABOVE) + u64::from(plan.nodes);
     if plan.base_port == 0 || last > u64::from(u16::MAX) {
@@ -216,21 +222,21 @@ pub fn make_cluster(folder: &Path, plan: &ClusterPlan) -> Result<Vec<PathBuf>, S
         .collect()
 }
 
+/// The one for all, or the node's own.
+fn of_node<T>(list: &[T], node: u32) -> Option<&T> {
+    list.get(node as usize).or(list.first())
+}
+
 impl ClusterPlan {
     fn host(&self, node: u32) -> IpAddr {
-        match &self.hosts[..] {
-            [shared] => *shared,
-            each => each[usize::try_from(node).expect("a few nodes")],
-        }
+        *of_node(&self.hosts, node).expect("the plan was checked")
     }
 
     fn address(&self, node: u32, above: u16) -> SocketAddr {
-        let port = self.base_port + above;
-        let beside = match self.hosts.len() {
-            1 => u16::try_from(node).expect("a few nodes"),
-            _ => 0,
-        };
-        SocketAddr::new(self.host(node), port + beside)
+        let host = self.host(node);
+        let before = (0..node).filter(|&other| self.host(other) == host).count();
+        let before = u16::try_from(before).expect("a few nodes");
+        SocketAddr::new(host, self.base_port + above + before)
     }
 }
 
@@ -248,7 +254,10 @@ fn make_node(
     config.node.id = id;
     config.listen.kafka = plan.address(id, 0);
     config.listen.peer = plan.address(id, PEER_ABOVE);
-    let metrics = plan.address(id, METRICS_ABOVE).port();
+    let advertised = of_node(&plan.advertised_hosts, id);
+    config.listen.advertised_host = advertised.cloned().unwrap_or_default();
+    // On loopback, which several addresses of one machine have in common.
+    let metrics = plan.base_port + METRICS_ABOVE + u16::try_from(id).expect("a few nodes");
     config.listen.metrics = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), metrics);
     config.cluster.nodes = nodes.to_vec();
     let tls = &config.tls;
@@ -260,7 +269,8 @@ fn make_node(
         &ca.issue_node(identity)?,
     )?;
     let host = plan.host(id).to_string();
-    let names = [host.as_str(), "localhost"];
+    let mut names = vec![host.as_str(), "localhost"];
+    names.extend(advertised.map(String::as_str));
     let listener = ca.issue_listener(&names)?;
     issue(&folder, &tls.client_certificate, &tls.client_key, &listener)?;
     format_directory(&folder.join(&config.node.data_dir), identity)?;
@@ -325,7 +335,7 @@ mod tests {
         ClusterPlan {
             nodes,
             hosts: hosts.iter().map(|host| host.parse().unwrap()).collect(),
-            base_port: 9092,
+            ..ClusterPlan::default()
         }
     }
 
@@ -347,7 +357,11 @@ mod tests {
     fn nodes_of_several_addresses_share_ports() {
         let each = plan(2, &["10.0.0.1", "10.0.0.2"]);
         assert_eq!(addresses(&each, 0), ["10.0.0.1:9092", "10.0.0.2:9092"]);
-        assert_eq!(addresses(&each, 200), ["10.0.0.1:9292", "10.0.0.2:9292"]);
+        let mixed = plan(3, &["10.0.0.1", "10.0.0.2", "10.0.0.1"]);
+        assert_eq!(
+            addresses(&mixed, 0)[1..],
+            ["10.0.0.2:9092", "10.0.0.1:9093"]
+        );
     }
 
     #[test]
@@ -362,5 +376,6 @@ mod tests {
         let text = std::fs::read_to_string(folders[1].join(CONFIG_FILE)).unwrap();
         assert!(text.contains("127.0.0.1:9192") && text.contains("127.0.0.2:9192"));
         assert!(text.contains("127.0.0.2:9092"), "{text}");
+        assert!(text.contains("127.0.0.1:9293"), "{text}");
     }
 }

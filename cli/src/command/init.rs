@@ -29,7 +29,12 @@ pub(crate) struct Arguments {
     /// nor authenticated yet.
     #[arg(long, default_value = "127.0.0.1", value_delimiter = ',')]
     host: Vec<IpAddr>,
-    /// Kafka's port of node 0. Others on its address follow; peers 100, metrics 200 above.
+    /// The name or address that clients reach the nodes by, if it is another; or that of each. It is
+    /// told in metadata, and named in the certificates that clients see.
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    advertise: Vec<String>,
+    /// Kafka's port of node 0. Others on its address follow; peers are 100 above, and the metrics of
+    /// node N 200 + N.
     #[arg(long, default_value_t = 9092)]
     base_port: u16,
 }
@@ -43,6 +48,7 @@ impl Arguments {
         let plan = ClusterPlan {
             nodes: self.nodes,
             hosts: self.host,
+            advertised_hosts: self.advertise,
             base_port: self.base_port,
         };
         let folders = make_cluster(&self.dir, &plan)?;

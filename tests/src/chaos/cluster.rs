@@ -314,6 +314,7 @@ fn plan(nodes: usize, ports: Option<&ReservedPorts>) -> anyhow::Result<ClusterPl
         nodes: u32::try_from(nodes)?,
         hosts,
         base_port,
+        ..ClusterPlan::default()
     })
 }
 

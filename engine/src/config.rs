@@ -150,7 +150,7 @@ const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 const RETENTION_BYTES: &str = "retention.bytes";
 const RETENTION_MS: &str = "retention.ms";
-const SEGMENT_BYTES: &str = "segment.bytes";
+pub(crate) const SEGMENT_BYTES: &str = "segment.bytes";
 const SEGMENT_MS: &str = "segment.ms";
 const LOG_APPEND_TIME: &str = "LogAppendTime";
 

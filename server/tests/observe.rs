@@ -140,3 +140,36 @@ fn a_busy_metrics_port_is_named() {
         "{refused}"
     );
 }
+
+#[test]
+fn a_node_does_not_start_among_other_nodes_than_it_has_run_with() {
+    let folder = TempDir::new().unwrap();
+    let nodes = make_cluster(folder.path(), &common::plan(3)).unwrap();
+    let mut config = config(&nodes[0].join(CONFIG_FILE), 1);
+    Node::start(config.clone()).unwrap().stop().unwrap();
+    let mut alone = config.clone();
+    alone.cluster.nodes.truncate(1);
+    let refused = Node::start(alone).unwrap_err().to_string();
+    assert!(refused.contains("cluster of other nodes"), "{refused}");
+    config.cluster.nodes.reverse();
+    Node::start(config).unwrap().stop().unwrap();
+}
+
+#[tokio::test]
+async fn files_are_as_large_as_the_node_says_where_their_topic_does_not() {
+    let folder = TempDir::new().unwrap();
+    let nodes = make_cluster(folder.path(), &common::plan(1)).unwrap();
+    let mut config = config(&nodes[0].join(CONFIG_FILE), 1);
+    config.topics.segment_bytes = 64 << 10;
+    let files = config.node.data_dir.join("groups/1");
+    let running = OneNode {
+        node: Node::start(config).unwrap(),
+        _folder: folder,
+    };
+    let partition = running.create("flights").await;
+    for _ in 0..40 {
+        let record = NewRecord::new("key", vec![0; 20_000]);
+        running.node.append(&partition, &[record]).await.unwrap();
+    }
+    assert!(std::fs::read_dir(files).unwrap().count() >= 13);
+}

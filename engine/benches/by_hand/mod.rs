@@ -307,6 +307,7 @@ fn service(id: NodeId, nodes: u32) -> KafkaService {
         defaults: ClusterDefaults {
             partitions: 1,
             replication: u16::try_from(nodes).expect("few nodes"),
+            ..ClusterDefaults::default()
         },
         seed: id.0.into(),
     }))

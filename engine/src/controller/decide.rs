@@ -11,7 +11,7 @@ use super::event::{
 };
 use super::placement::Placement;
 use super::state::{Controller, Topic, TopicId};
-use crate::config::{ConfigChange, ConfigError, TopicConfigs};
+use crate::config::{ConfigChange, ConfigError, SEGMENT_BYTES, TopicConfigs};
 use crate::ops::GroupId;
 
 /// The most topics of a cluster.
@@ -157,6 +157,9 @@ pub struct ClusterDefaults {
     /// Replicas of a partition, no more than the cluster has members. With fewer a topic is not
     /// created: nobody would notice that it is not what the cluster promises.
     pub replication: u16,
+    /// `segment.bytes`. Another than that config's default becomes the topic's own, so that all its
+    /// replicas agree.
+    pub segment_bytes: u64,
 }
 
 impl Default for ClusterDefaults {
@@ -164,6 +167,7 @@ impl Default for ClusterDefaults {
         ClusterDefaults {
             partitions: 1,
             replication: 3,
+            segment_bytes: TopicConfigs::default().group_config().segment_bytes,
         }
     }
 }
@@ -486,7 +490,7 @@ impl<'a> Creation<'a> {
         }
         let (partitions, replication) = self.shape(new)?;
         self.check_room(partitions)?;
-        let configs = own_configs(new, replication)?;
+        let configs = own_configs(new, replication, self.defaults.segment_bytes)?;
         let replicas = self.replicas(new, partitions, replication)?;
         let record = self.record(name, replicas, configs);
         let bytes = encoded_bytes(&record);
@@ -642,8 +646,16 @@ impl<'a> Creation<'a> {
     }
 }
 
-fn own_configs(new: &NewTopic, replication: usize) -> Result<TopicConfigs, Refusal> {
+fn own_configs(
+    new: &NewTopic,
+    replication: usize,
+    segment_bytes: u64,
+) -> Result<TopicConfigs, Refusal> {
     let mut configs = TopicConfigs::default();
+    if segment_bytes != configs.group_config().segment_bytes {
+        let bytes = segment_bytes.to_string();
+        configs.change(SEGMENT_BYTES, ConfigChange::Set(&bytes), replication)?;
+    }
     let mut seen = BTreeSet::new();
     for (name, value) in &new.configs {
         let Some(value) = value else {

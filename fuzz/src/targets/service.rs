@@ -209,6 +209,7 @@ fn service() -> KafkaService {
         defaults: ClusterDefaults {
             partitions: 1,
             replication: 1,
+            ..ClusterDefaults::default()
         },
         seed: 7,
     }))

@@ -8,9 +8,11 @@ mod layers;
 mod options;
 
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use highwater_log::SEGMENT_BYTES_MIN;
 use highwater_net::Datagrams;
 use serde::{Deserialize, Serialize};
 
@@ -307,7 +309,9 @@ pub enum ConfigError {
         reason: String,
     },
     /// There is no such option.
-    #[error("{origin}: there is no option `{key}`; `highwater config --help` lists them{hint}")]
+    #[error(
+        "{origin}: there is no option `{key}`; `highwater config --reference` lists them{hint}"
+    )]
     Unknown {
         /// Where it was set.
         origin: Origin,
@@ -373,26 +377,20 @@ impl Config {
                 self.listen.metrics
             ));
         }
-        for (option, bytes) in [
-            ("quic.datagram_bytes", self.quic.datagram_bytes),
-            (
-                "quic.loopback_datagram_bytes",
-                self.quic.loopback_datagram_bytes,
-            ),
-        ] {
-            if !DATAGRAM_BYTES.contains(&bytes) {
+        if self.listen.kafka.ip().is_unspecified() && self.listen.advertised_host.is_empty() {
+            return conflict(format!(
+                "`listen.kafka` = {} is no address that clients can be sent to; name one in \
+                 `listen.advertised_host`",
+                self.listen.kafka
+            ));
+        }
+        for (option, value, range) in self.ranges() {
+            if !range.contains(&value) {
+                let (least, most) = range.into_inner();
                 return conflict(format!(
-                    "`{option}` = {bytes} must be from {} to {}",
-                    DATAGRAM_BYTES.start(),
-                    DATAGRAM_BYTES.end()
+                    "`{option}` = {value} must be from {least} to {most}"
                 ));
             }
-        }
-        if self.node.spare_follower_ms > SPARE_FOLLOWER_MS_MAX {
-            return conflict(format!(
-                "`node.spare_follower_ms` = {} must be from 0 to {SPARE_FOLLOWER_MS_MAX}",
-                self.node.spare_follower_ms
-            ));
         }
         let limits = &self.limits;
         if limits.memory_bytes < 4 * u64::from(limits.request_bytes) {
@@ -402,16 +400,24 @@ impl Config {
                 limits.memory_bytes, limits.request_bytes
             ));
         }
-        if self.topics.default_partitions == 0 {
-            return conflict("`topics.default_partitions` must be at least 1".to_owned());
-        }
-        if self.node.shards > SHARDS_MAX {
-            return conflict(format!(
-                "`node.shards` = {} is more than {SHARDS_MAX}",
-                self.node.shards
-            ));
-        }
         Ok(())
+    }
+
+    /// The options that have less room than their types, with their values.
+    #[rustfmt::skip]
+    fn ranges(&self) -> [(&'static str, u64, RangeInclusive<u64>); 9] {
+        let Config { node, quic, topics, limits, .. } = self;
+        [
+            ("node.shards", node.shards.into(), 0..=SHARDS_MAX),
+            ("node.spare_follower_ms", node.spare_follower_ms, 0..=SPARE_FOLLOWER_MS_MAX),
+            ("quic.datagram_bytes", quic.datagram_bytes.into(), DATAGRAM_BYTES),
+            ("quic.loopback_datagram_bytes", quic.loopback_datagram_bytes.into(), DATAGRAM_BYTES),
+            ("topics.default_partitions", topics.default_partitions.into(), 1..=INT_MAX),
+            ("topics.default_replication_factor", topics.default_replication_factor.into(), 1..=u16::MAX.into()),
+            ("topics.segment_bytes", topics.segment_bytes, SEGMENT_BYTES_MIN..=INT_MAX),
+            ("limits.request_bytes", limits.request_bytes.into(), 1..=INT_MAX),
+            ("limits.idle_ms", limits.idle_ms, 1..=IDLE_MS_MAX),
+        ]
     }
 
     /// The configuration as a TOML file.
@@ -425,11 +431,17 @@ impl Config {
 }
 
 /// More threads than any machine we know of has use for.
-const SHARDS_MAX: u16 = 256;
+const SHARDS_MAX: u64 = 256;
+
+/// What Kafka's protocol can say.
+const INT_MAX: u64 = i32::MAX as u64;
+
+/// A year.
+const IDLE_MS_MAX: u64 = 365 * 24 * 3_600_000;
 
 /// UDP payloads that QUIC can be told to try: from what each network must carry (RFC 9000, section
 /// 14) to what loopback does.
-const DATAGRAM_BYTES: std::ops::RangeInclusive<u16> = 1_200..=65_000;
+const DATAGRAM_BYTES: RangeInclusive<u64> = 1_200..=65_000;
 
 /// Less than the time between two beats.
 const SPARE_FOLLOWER_MS_MAX: u64 = 100;
@@ -450,7 +462,25 @@ mod tests {
         let error = config.validate().unwrap_err().to_string();
         assert!(error.contains("--insecure-no-auth"), "{error}");
         config.insecure_no_auth = true;
+        let error = config.validate().unwrap_err().to_string();
+        assert!(error.contains("listen.advertised_host"), "{error}");
+        config.listen.advertised_host = "broker.example".to_owned();
         config.validate().unwrap();
+    }
+
+    #[test]
+    fn values_that_leave_a_node_useless_are_refused_by_name() {
+        for (key, value) in [
+            ("limits.idle_ms", "0"),
+            ("limits.idle_ms", "9223372036854775807"),
+            ("topics.default_replication_factor", "0"),
+            ("topics.segment_bytes", "1"),
+        ] {
+            let mut layers = Layers::new();
+            layers.set(key, value).unwrap();
+            let refused = layers.finish().and_then(|config| config.validate());
+            assert!(refused.unwrap_err().to_string().contains(key));
+        }
     }
 
     #[test]

@@ -99,7 +99,8 @@ pub const OPTIONS: &[OptionDoc] = &[
     OptionDoc {
         key: "listen.advertised_host",
         text: "The host that clients are told in metadata; empty: the address of \
-               `listen.kafka`.",
+               `listen.kafka`. \
+               Clients over QUIC need it in `tls.client_certificate`: see `highwater init --advertise`.",
     },
     OptionDoc {
         key: "tls.ca",
@@ -149,7 +150,8 @@ pub const OPTIONS: &[OptionDoc] = &[
     OptionDoc {
         key: "topics.segment_bytes",
         text: "Bytes that a log file holds before the next begins, where the topic's \
-               `segment.bytes` does not say.",
+               `segment.bytes` does not say. \
+               A topic keeps what the controller's leader had when it was made.",
     },
     OptionDoc {
         key: "limits.memory_bytes",
@@ -191,7 +193,8 @@ pub const OPTIONS: &[OptionDoc] = &[
     OptionDoc {
         key: "cluster.nodes",
         text: "All nodes: tables of `id`, `incarnation` and `peer` (address and port). Written \
-               by `highwater init`; only in the file.",
+               by `highwater init`. \
+               Addresses may change; a node does not start with other ids than it first had.",
     },
 ];
 

@@ -170,6 +170,7 @@ impl Nodes {
                 defaults: ClusterDefaults {
                     partitions: 4,
                     replication: u16::try_from(shape.nodes.min(3)).unwrap(),
+                    ..ClusterDefaults::default()
                 },
                 seed,
             }));

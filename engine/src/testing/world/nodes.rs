@@ -175,6 +175,7 @@ impl World {
             defaults: ClusterDefaults {
                 partitions: 1,
                 replication: 1,
+                ..ClusterDefaults::default()
             },
             seed: self.rng.u64(..),
         }))

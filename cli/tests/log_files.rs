@@ -58,6 +58,7 @@ fn write_node(path: &Path, node: NodeId, cluster: ClusterId, batches: usize) {
         cluster,
         incarnation: Incarnation([2; 16]),
         created_ms: 0,
+        members: None,
     };
     Directory::format(&mut storage, &format).unwrap();
     let opened = Directory::open(&mut storage, &Expected::default(), 1, 64 << 10).unwrap();

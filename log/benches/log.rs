@@ -44,6 +44,7 @@ fn format(disk: &MemoryDisk) {
         cluster: ClusterId([1; 16]),
         incarnation: Incarnation([2; 16]),
         created_ms: 0,
+        members: None,
     };
     let formatted = Directory::format(&mut MemoryStorage::new(disk), &format);
     formatted.expect("a new disk is empty and well");

@@ -31,6 +31,8 @@ pub struct DirectoryFormat {
     pub incarnation: Incarnation,
     /// Now, in milliseconds since the Unix epoch.
     pub created_ms: i64,
+    /// As [`Expected::members`]. Without any, those of the first start count.
+    pub members: Option<NonZeroU32>,
 }
 
 /// Whose data directory is expected. What is not given is not compared.
@@ -118,7 +120,7 @@ impl Directory {
             boots: 0,
             created_ms: format.created_ms,
             journals: 0,
-            members: None,
+            members: format.members,
         };
         Ok(replace_identity(&mut io, &identity)?)
     }

@@ -28,7 +28,7 @@ pub enum OpenError {
     },
     /// Its promises were made among other nodes, whose quorums need not meet those of these.
     #[error(
-        "the data directory has run in a cluster of other nodes than are named now; nodes cannot be \
+        "the data directory is of a cluster of other nodes than are named now; nodes cannot be \
          added or removed yet, so name all of the former ones, also those that are down"
     )]
     Members,

@@ -127,6 +127,7 @@ impl<S: Storage> Wal<S> {
             cluster: ClusterId(incarnation),
             incarnation: Incarnation(incarnation),
             created_ms: 0,
+            members: None,
         };
         Directory::format(&mut storage, &format)?;
         Wal::open(storage, pool, seed)

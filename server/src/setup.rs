@@ -11,9 +11,11 @@
 //!
 //! A node's folder is all that its machine needs.
 
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::num::NonZeroU32;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -273,7 +275,11 @@ fn make_node(
     names.extend(advertised.map(String::as_str));
     let listener = ca.issue_listener(&names)?;
     issue(&folder, &tls.client_certificate, &tls.client_key, &listener)?;
-    format_directory(&folder.join(&config.node.data_dir), identity)?;
+    format_directory(
+        &folder.join(&config.node.data_dir),
+        identity,
+        members_sum(&config),
+    )?;
     write(&folder.join(CONFIG_FILE), &config.to_toml())?;
     Ok(folder)
 }
@@ -282,8 +288,20 @@ fn issue(folder: &Path, pem: &Path, key: &Path, issued: &Credentials) -> Result<
     issued.write(&folder.join(pem), &folder.join(key))
 }
 
+/// The controller's voters are whom the configuration names. With fewer a node would be a quorum by
+/// itself, and its log would part from the others'.
+pub(crate) fn members_sum(config: &Config) -> Option<NonZeroU32> {
+    let ids: BTreeSet<u32> = config.cluster.nodes.iter().map(|node| node.id).collect();
+    let bytes: Vec<u8> = ids.into_iter().flat_map(u32::to_le_bytes).collect();
+    NonZeroU32::new(highwater_record::crc32c(&bytes) | 1)
+}
+
 /// Formats a data directory for a node.
-fn format_directory(path: &Path, identity: &NodeIdentity) -> Result<(), SetupError> {
+fn format_directory(
+    path: &Path,
+    identity: &NodeIdentity,
+    members: Option<NonZeroU32>,
+) -> Result<(), SetupError> {
     let directory = DataDirectory::create(path)?;
     let pool = BufferPool::new(Budget::new(FORMAT_MEMORY_BYTES), ALIGNMENT_MIN);
     let mut storage = PortableStorage::new(directory, pool)
@@ -295,6 +313,7 @@ fn format_directory(path: &Path, identity: &NodeIdentity) -> Result<(), SetupErr
         cluster: highwater_log::ClusterId(identity.cluster.to_bytes()),
         incarnation: highwater_log::Incarnation(identity.incarnation.to_bytes()),
         created_ms: i64::try_from(created_ms).unwrap_or(i64::MAX),
+        members,
     };
     Ok(Directory::format(&mut storage, &format)?)
 }

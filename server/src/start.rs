@@ -1,9 +1,7 @@
 //! Starting a node: what is checked before threads exist, then a thread a shard.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::num::NonZeroU32;
 use std::os::fd::OwnedFd;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
@@ -50,6 +48,7 @@ use crate::metrics;
 use crate::node::NodeError;
 use crate::peers::{Peers, outbox_limits, window_bytes};
 use crate::places::Places;
+use crate::setup::members_sum;
 use crate::thread::{Clock, Ended, Parts, Thread};
 use crate::wall_clock;
 
@@ -366,14 +365,6 @@ fn open_identity(
         path: config.node.data_dir.clone(),
         source,
     })
-}
-
-/// The controller's voters are whom the configuration names. With fewer a node would be a quorum by
-/// itself, and its log would part from the others'.
-fn members_sum(config: &Config) -> Option<NonZeroU32> {
-    let ids: BTreeSet<u32> = config.cluster.nodes.iter().map(|node| node.id).collect();
-    let bytes: Vec<u8> = ids.into_iter().flat_map(u32::to_le_bytes).collect();
-    NonZeroU32::new(highwater_record::crc32c(&bytes) | 1)
 }
 
 fn own_entry(config: &Config) -> Result<&crate::config::ClusterNode, StartError> {

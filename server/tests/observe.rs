@@ -142,11 +142,10 @@ fn a_busy_metrics_port_is_named() {
 }
 
 #[test]
-fn a_node_does_not_start_among_other_nodes_than_it_has_run_with() {
+fn a_node_does_not_start_among_other_nodes_than_it_was_made_with() {
     let folder = TempDir::new().unwrap();
     let nodes = make_cluster(folder.path(), &common::plan(3)).unwrap();
     let mut config = config(&nodes[0].join(CONFIG_FILE), 1);
-    Node::start(config.clone()).unwrap().stop().unwrap();
     let mut alone = config.clone();
     alone.cluster.nodes.truncate(1);
     let refused = Node::start(alone).unwrap_err().to_string();

@@ -26,6 +26,7 @@ impl Disk {
             cluster,
             incarnation,
             created_ms: 0,
+            members: None,
         };
         let formatted = Directory::format(&mut MemoryStorage::new(&disk), &format);
         formatted.expect("a new disk is empty and well");

@@ -106,6 +106,7 @@ impl Disk {
                 cluster: CLUSTER,
                 incarnation: incarnation_of(node),
                 created_ms: EPOCH_MS,
+                members: None,
             },
             is_formatted: false,
             controls: Vec::new(),

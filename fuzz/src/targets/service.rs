@@ -40,6 +40,7 @@ static WITH_TOPIC: LazyLock<MemoryDisk> = LazyLock::new(|| {
         cluster: CLUSTER,
         incarnation: INCARNATION,
         created_ms: 0,
+        members: None,
     };
     Directory::format(&mut MemoryStorage::new(&disk), &format).expect("the disk is empty");
     let mut node = Node::start(&disk);

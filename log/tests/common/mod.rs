@@ -30,6 +30,7 @@ pub(crate) fn directory_format() -> DirectoryFormat {
         cluster: ClusterId([1; 16]),
         incarnation: Incarnation([2; 16]),
         created_ms: 0,
+        members: None,
     }
 }
 

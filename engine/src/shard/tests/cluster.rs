@@ -105,6 +105,7 @@ fn format(id: NodeId) -> MemoryDisk {
         cluster: ClusterId([9; 16]),
         incarnation: incarnation(id),
         created_ms: 0,
+        members: None,
     };
     Directory::format(&mut MemoryStorage::new(&disk), &format).unwrap();
     disk

@@ -310,16 +310,21 @@ impl<S: Storage> Wal<S> {
         end.expect("the group is never dropped").before.index
     }
 
-    /// Lets go of files that hold only records before `index`.
+    /// Lets go of files that hold only records before `index`, once all that was appended is durable. Only
+    /// where the disk has no room for that do they go first.
     ///
     /// # Errors
     ///
     /// As [`sync`](Wal::sync).
     pub fn forget_before(&mut self, index: LogIndex) -> Result<(), WalError> {
-        let offset = Offset(index.0.saturating_sub(1));
-        // First what is sealed already, since the sync may need its room.
-        self.store.set_log_start(GROUP, offset)?;
-        self.sync()?;
+        let offset = Offset(index.0.saturating_sub(1).min(self.last().0));
+        match self.sync() {
+            Err(WalError::NoSpace) => {
+                self.store.set_log_start(GROUP, offset)?;
+                self.sync()?;
+            }
+            synced => synced?,
+        }
         self.store.set_log_start(GROUP, offset)?;
         self.settle()
     }
@@ -551,6 +556,14 @@ mod tests {
         wal.forget_before(LogIndex(400)).unwrap();
         wal.sync().unwrap();
         check(&mut wal, 400, 501);
+    }
+
+    #[test]
+    fn what_is_yet_to_be_appended_is_not_forgotten() {
+        let mut wal = Wal::create(MemoryStorage::new(&MemoryDisk::new()), pool(), 1).unwrap();
+        wal.append(&record(1)).unwrap();
+        wal.forget_before(LogIndex(u64::MAX)).unwrap();
+        assert_eq!(wal.store.start(GROUP).unwrap().log_start_offset, Offset(1));
     }
 
     #[test]

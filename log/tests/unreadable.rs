@@ -4,9 +4,10 @@ use std::cell::Cell;
 
 use crate::common::damage::{LAST, written_disk};
 use crate::common::meddling::{Fate, Meddling};
-use crate::common::{GROUP, HALF_BYTES, Recover, config, open_store, open_with};
-use highwater_log::storage::{MemoryDisk, Op};
-use highwater_log::{Damage, Directory, Expected, OpenError, Term};
+use crate::common::{GROUP, HALF_BYTES, Recover, config, open_store, open_with, small_files};
+use highwater_log::storage::{MemoryDisk, MemoryStorage, Op};
+use highwater_log::{Damage, Directory, Expected, OpenError, Term, Wal};
+use highwater_record::{Budget, BufferPool};
 
 /// Reads of the byte `at` fail, in files whose paths begin so.
 fn start(disk: &MemoryDisk, files: &str, at: u64) -> Result<Directory, OpenError> {
@@ -57,4 +58,24 @@ fn a_file_that_a_reader_cannot_read_does_not_wait_for_the_scrubber() {
     node.settle();
     assert_eq!(node.store.counters().repaired_files, 1);
     assert_eq!(node.serve(GROUP), LAST);
+}
+
+#[test]
+fn a_write_ahead_log_forgets_nothing_before_its_checkpoint_is_durable() {
+    let (disk, is_broken) = (MemoryDisk::new(), Cell::new(false));
+    let pool = BufferPool::new(Budget::new(64 << 20), 4096);
+    let storage = Meddling::new(&disk, |op| match op {
+        Op::Write { .. } if is_broken.get() => Fate::Fails,
+        _ => Fate::Done,
+    });
+    let mut wal = Wal::create(storage, pool.clone(), 1).unwrap();
+    wal.configure(small_files()).unwrap();
+    (0..100).for_each(|_| _ = wal.append(&[7; 3_000]).unwrap());
+    wal.rest().unwrap();
+    is_broken.set(true);
+    let checkpoint = wal.append(b"all so far").unwrap();
+    wal.forget_before(checkpoint).unwrap_err();
+    drop(wal);
+    let wal = Wal::open(MemoryStorage::new(&disk), pool, 2).unwrap();
+    assert_eq!((wal.first().0, wal.last().0), (1, 100));
 }

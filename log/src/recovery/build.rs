@@ -102,6 +102,7 @@ pub(crate) fn build_group(image: &GroupImage, record: GroupRecord) -> Group {
     }
     group.epochs.forget_before(group.start.first());
     suspect_bad_begins(&mut group, image, record.quarantine);
+    take_holes(&mut group, image, record.quarantine);
     finish(&mut group, image);
     group
 }
@@ -273,11 +274,25 @@ fn skip_hole(group: &mut Group, position: &Position) {
     group.end = *position;
 }
 
-fn finish(group: &mut Group, image: &GroupImage) {
+/// Those that were found, and the one that is known if the disk has refused to show it.
+fn take_holes(group: &mut Group, image: &GroupImage, known: Option<QuarantineRecord>) {
     let holes = image.verdict.quarantine.as_ref();
     if let Some(holes) = holes.filter(|holes| !holes.reaches_end) {
         group.holes.clone_from(&holes.ranges);
     }
+    let is_unread = |file: &FileImage| file.begin.is_some() && matches!(file.body, Body::Sealed(_));
+    if let Some(known) = known.filter(|_| !group.is_quarantined_to_end())
+        && let Some(segment) = group.segments.iter().find(|it| it.holds(known.first))
+        && image
+            .files
+            .iter()
+            .any(|it| it.sequence == segment.sequence && is_unread(it))
+    {
+        group.note_hole(known.first);
+    }
+}
+
+fn finish(group: &mut Group, image: &GroupImage) {
     for (file, verdict) in image.files.iter().zip(&image.verdict.files) {
         group.next_sequence = group.next_sequence.max(file.sequence.next());
         let in_log = group

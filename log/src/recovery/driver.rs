@@ -16,7 +16,7 @@ use crate::ids::{ClusterId, GroupId, Incarnation, Sequence};
 use crate::paths;
 use crate::points::Points;
 use crate::scan::{FramesOf, ReadAt, Scan, ScanError, holds_any_header, scan, scan_begin};
-use crate::storage::{DirEntry, Op, Storage};
+use crate::storage::{DirEntry, Op, Storage, StorageError};
 
 /// Whose files are expected.
 #[derive(Debug, Clone, Copy)]
@@ -318,8 +318,8 @@ fn note_bad_footer(
 
 /// Reads the frames of sealed files whose footers do not say enough: those that a `cut` reaches
 /// into (only the one that mends a quarantine does), and the one in which a hole is known. Not if
-/// its `begin` is bad too: then its footer is all that says what it is, and its repair finds the
-/// hole again.
+/// its `begin` is bad too, or the disk refuses a sector: then its footer is all that says what it is,
+/// and its repair finds the hole again.
 fn rescan_sealed<S: Storage>(
     io: &mut Blocking<'_, S>,
     group: GroupId,
@@ -342,9 +342,15 @@ fn rescan_sealed<S: Storage>(
         if is_cut_into || has_hole {
             let path = paths::segment(group, files[at].sequence);
             let open = io.open(&path, false)?;
-            let scan = scan_file(io, &open, identity).map_err(|error| scan_error(&path, error))?;
+            let may_pass = !is_cut_into && known.is_some_and(|known| !known.reaches_end);
+            match scan_file(io, &open, identity) {
+                Ok(scan) => files[at].body = Body::Scanned(Box::new(scan)),
+                Err(ScanError::Storage(error @ StorageError::Io { .. })) if may_pass => {
+                    tracing::warn!(group = group.0, %error, "a file is still to be repaired");
+                }
+                Err(error) => return Err(scan_error(&path, error)),
+            }
             io.close(open.file)?;
-            files[at].body = Body::Scanned(Box::new(scan));
         }
     }
     Ok(())

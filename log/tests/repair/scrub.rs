@@ -164,6 +164,47 @@ fn f19_a_sector_that_stays_unreadable_is_mended_wherever_it_lies_before_the_foot
 }
 
 #[test]
+fn f19_a_bad_sector_that_is_not_mended_yet_stops_no_start() {
+    let healthy = files_of(5, 7_000);
+    let (disk, path) = (healthy.fork(), &sealed_paths(&healthy)[0]);
+    // Reads do not name their file: they are taken for those of the one that was opened last.
+    let (at, is_bad, is_open) = (40_000, Cell::new(true), Cell::new(false));
+    let fate = |op: &Op| {
+        match *op {
+            Op::Open {
+                path: ref opened, ..
+            } => is_open.set(opened == path),
+            Op::Rename { ref to, .. } if to == path => is_bad.set(false),
+            Op::Read { offset, len, .. }
+                if is_bad.get() && is_open.get() && (offset..offset + len as u64).contains(&at) =>
+            {
+                return Fate::Fails;
+            }
+            _ => {}
+        }
+        Fate::Done
+    };
+    let (mut node, _) = open_with(Meddling::new(&disk, fate), fast()).unwrap();
+    for _ in 0..60 {
+        node.now += Duration::from_millis(50);
+        node.settle();
+    }
+    assert_eq!(node.store.counters().repairs_begun, 1);
+    drop(node);
+    let unscrubbed = StoreConfig {
+        scrub_bytes_per_second: 0,
+        ..fast()
+    };
+    // A life that ends at once does not forget it.
+    drop(open_with(Meddling::new(&disk, fate), fast()).unwrap());
+    let (mut node, _) = open_with(Meddling::new(&disk, fate), unscrubbed).unwrap();
+    pass(&mut node, &healthy, Duration::from_secs(3));
+    assert_eq!(node.store.counters().repaired_files, 1);
+    drop(node);
+    is_whole(&disk, &healthy, "after a start");
+}
+
+#[test]
 fn lives_that_are_too_short_for_a_pass_do_not_all_look_at_the_same() {
     let healthy = sealed_files();
     for path in sealed_paths(&healthy) {

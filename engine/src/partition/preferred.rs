@@ -18,6 +18,10 @@ use crate::ops::{CONTROLLER, GroupId};
 /// is back.
 const STAY: Duration = Duration::from_secs(30);
 
+/// For how long a replica that has asked for entries may still lack them. A repair in vain is tried again
+/// after a pause, of up to 133 s for the largest files, and reads its whole file before it asks.
+const LACK_STAY: Duration = Duration::from_secs(240);
+
 /// Nobody may write while leadership changes hands, so a node that does not keep it is given it
 /// later each time, up to this.
 const STAY_MAX: Duration = Duration::from_secs(3_600);
@@ -86,8 +90,8 @@ impl Partition {
         }
     }
 
-    /// A replica has a hole in its log, and asks this one for what is missing. It asks every
-    /// second, each of the others in turn.
+    /// A replica has a hole in its log, and asks this one for what is missing. It asks each of the
+    /// others in turn.
     pub(super) fn note_lack(&mut self, now: Duration, node: NodeId) {
         if self.stands_in_for() == Some(node) {
             self.giving_back.lacked_at = Some(now);
@@ -117,6 +121,6 @@ impl Partition {
         let matched = self.raft.match_index(node);
         let lacked_at = self.giving_back.lacked_at;
         matched.is_some_and(|matched| matched >= self.raft.commit_index())
-            && lacked_at.is_none_or(|at| now >= at + STAY)
+            && lacked_at.is_none_or(|at| now >= at + LACK_STAY)
     }
 }

@@ -1,8 +1,11 @@
 //! Leadership goes back to the replica that was placed first: to node 1 here.
 
-use super::cluster::Cluster;
+use highwater_consensus::LogIndex;
+
+use super::cluster::{Cluster, GROUP};
 use super::{SECOND, node, produce, produced};
 use crate::ops::Op;
+use crate::peer::Section;
 
 fn given_back(cluster: &Cluster) -> u64 {
     let of = |number| cluster.report(number).partitions.leaderships_given_back;
@@ -50,6 +53,23 @@ fn a_node_that_does_not_keep_it_waits_longer_each_time() {
         cluster.run(10 * SECOND);
         assert!(cluster.status(1).is_leader, "{patience} s are over");
     }
+}
+
+#[test]
+fn a_replica_whose_repair_only_pauses_is_not_given_it() {
+    let mut cluster = Cluster::new(3);
+    assert_eq!(produced(cluster.ask(2, produce("a"))), 0);
+    let wanted = Section::Wanted {
+        group: GROUP,
+        from: LogIndex(1),
+        last: LogIndex(1),
+        max_bytes: 1,
+    };
+    cluster.forge(1, 2, &wanted);
+    cluster.run(200 * SECOND);
+    assert_eq!(given_back(&cluster), 0);
+    cluster.run(80 * SECOND);
+    assert_eq!(given_back(&cluster), 1);
 }
 
 #[test]

@@ -94,7 +94,11 @@ pub(crate) fn check_request(
 ) -> Result<Bytes, DecodeError> {
     let allowance = Allowance::request();
     let reader = check(key, version, frame, at, request_fields(key), allowance)?;
-    reader.finish()?;
+    // librdkafka asks for all topics by a count of four zeros also where counts are compact, so three bytes are
+    // left over. Kafka never looks at what is left.
+    if key != ApiKey::Metadata {
+        reader.finish()?;
+    }
     Ok(reader.copy_without_tagged_fields(at))
 }
 

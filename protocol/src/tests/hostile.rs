@@ -151,6 +151,9 @@ fn every_prefix_of_a_message_is_an_error() {
                     body.len()
                 );
             }
+            if key == ApiKey::Metadata {
+                continue;
+            }
             let longer = Bytes::from([&body[..], &[0]].concat());
             assert_eq!(
                 Request::decode(&header, &longer, 0),
@@ -161,6 +164,15 @@ fn every_prefix_of_a_message_is_an_error() {
             );
         }
     }
+}
+
+#[test]
+fn librdkafkas_question_for_all_topics_is_understood() {
+    // As version 2.16 sends it.
+    let frame = Bytes::from_static(b"\0\x03\0\x0c\0\0\0\x04\0\x07rdkafka\0\0\0\0\0\0\0\0");
+    let (header, at) = RequestHeader::decode(&frame).unwrap();
+    let request = Request::decode(&header, &frame, at).unwrap();
+    assert!(matches!(request, Request::Metadata(it) if it.topics.is_none()));
 }
 
 #[test]

@@ -21,6 +21,9 @@ const AUTO_CREATED_MAX: usize = 100;
 /// The first version that says whether topics may come into being; before, they may.
 const ALLOW_VERSION_MIN: i16 = 4;
 
+/// The first version whose answer can have a topic without a name (KIP-516).
+const BY_ID_VERSION_MIN: i16 = 12;
+
 /// What a request for metadata waits for.
 #[derive(Debug)]
 pub(super) enum Progress {
@@ -50,9 +53,14 @@ impl MetadataJob {
     pub(super) fn new(request: MetadataRequest, version: i16, view: &View) -> MetadataJob {
         // In version 0 an empty list asks for all topics; later null does, and an empty one for
         // none.
-        let topics = request
+        let mut topics = request
             .topics
             .filter(|topics| version > 0 || !topics.is_empty());
+        for topic in topics.iter_mut().flatten() {
+            // Java's client leaves the name empty when it asks by id, not null.
+            let has_id = version >= BY_ID_VERSION_MIN && !topic.topic_id.is_nil();
+            topic.name.take_if(|name| has_id && name.is_empty());
+        }
         MetadataJob {
             topics,
             may_create: view.config.auto_create

@@ -764,6 +764,12 @@ fn metadata_names_topics_as_each_version_may() {
         found.topics[0].name.as_ref().map(|name| &***name),
         Some("t")
     );
+    let mut as_java = metadata(&[""]);
+    as_java.topics.as_mut().unwrap()[0].topic_id = id;
+    assert_eq!(
+        nodes.ask(client, &as_java, 12).topics[0].name,
+        found.topics[0].name
+    );
     let unknown = nodes.ask(client, &by_id(Uuid::from_u128(5)), 12);
     assert_eq!(codes(&unknown), [ErrorCode::UnknownTopicId]);
     // Nobody may create what cannot be, or is not to be.

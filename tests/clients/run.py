@@ -131,6 +131,20 @@ class Checks:
         self.confluent_produce(topic, **{"enable.idempotence": True})
         self.flights.check_partitions(self.confluent_consume(topic, 6))
 
+    def confluent_questions(self) -> None:
+        """About all topics, and about partitions that nobody has used yet."""
+        from confluent_kafka import OFFSET_END, Consumer, TopicPartition
+
+        topic = self.cluster.topic("confluent-questions", 6)
+        consumer = Consumer({"bootstrap.servers": self.cluster.bootstrap, "group.id": "unused"})
+        try:
+            assert topic in consumer.list_topics(timeout=60).topics
+            assert consumer.get_watermark_offsets(TopicPartition(topic, 0), 60) == (0, 0)
+            found = consumer.offsets_for_times([TopicPartition(topic, index, 1) for index in range(6)], 60)
+            assert [(it.error, it.offset) for it in found] == [(None, OFFSET_END)] * 6, found
+        finally:
+            consumer.close()
+
     def confluent_codecs(self) -> None:
         for codec in CODECS:
             topic = self.cluster.topic(f"confluent-{codec}", 6)
@@ -189,7 +203,7 @@ def main() -> None:
     parser.add_argument("--dev", nargs=argparse.REMAINDER, default=[], help="further flags of `highwater dev`")
     arguments = parser.parse_args()
     names = ["kcat_readme", "kcat_one_partition", "kcat_six_partitions", "kcat_codecs", "confluent_idempotent",
-             "confluent_codecs", "rust_quic", "rust_tcp", *(["java_client"] if arguments.java else [])]
+             "confluent_questions", "confluent_codecs", "rust_quic", "rust_tcp", *(["java_client"] if arguments.java else [])]
     names = arguments.only or names
     with tempfile.TemporaryDirectory(prefix="highwater-clients-") as folder:
         folder = pathlib.Path(folder)

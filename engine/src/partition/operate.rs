@@ -171,8 +171,12 @@ impl Partition {
 
     /// Before it has committed in its term a leader's high watermark may lie behind what an earlier one
     /// has told. So it may in the turn of that commit, until the outputs of consensus are applied.
+    ///
+    /// Not where there never was a record. Such a partition may elect only now that it is asked, and librdkafka
+    /// does not ask twice.
     fn check_offsets_are_known(&self) -> Result<(), OpError> {
-        match self.raft.term_at(self.positions.committed()) == Some(self.raft.term()) {
+        let has_committed = self.raft.term_at(self.positions.committed()) == Some(self.raft.term());
+        match has_committed || self.positions.end_offset() == Offset::ZERO {
             true => Ok(()),
             false => Err(OpError::OffsetNotAvailable),
         }

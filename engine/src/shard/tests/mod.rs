@@ -670,6 +670,22 @@ fn a_leader_that_contradicts_what_is_committed_raises_one_alarm() {
     assert_eq!(cluster.report(2).shard.contradicted, 1);
 }
 
+#[test]
+fn a_partition_that_was_never_used_tells_its_offsets_at_the_first_question() {
+    for (spec, expected) in [
+        (OffsetSpec::Earliest, Some(Offset(0))),
+        (OffsetSpec::Latest, Some(Offset(0))),
+        (OffsetSpec::Timestamp(1), None),
+        (OffsetSpec::MaxTimestamp, None),
+    ] {
+        let answer = Cluster::new(3).ask(1, list(spec));
+        assert!(
+            matches!(answer, Some(Ok(Outcome::Listed { offset, .. })) if offset == expected),
+            "{spec:?}: {answer:?}"
+        );
+    }
+}
+
 /// Whichever turn it comes in, also that of the first commit.
 #[test]
 fn a_new_leader_does_not_answer_by_what_it_has_yet_to_apply() {

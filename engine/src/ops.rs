@@ -181,7 +181,7 @@ pub enum Outcome {
     /// Where an epoch ends.
     EpochEnd {
         /// The largest epoch at or below the one asked about that has entries here; that one
-        /// itself if only later ones have any more.
+        /// itself if only later ones have any more. None for an epoch that has not begun.
         epoch: Option<LeaderEpoch>,
         /// The offset behind its last entry, or where the first of the later ones begins.
         end_offset: Option<Offset>,

@@ -256,13 +256,13 @@ impl Partition {
         // Even a deposed leader has all that was committed of its own epoch and those before. But
         // its end would be a truncation to a consumer that has read a later one from its successor.
         if epoch > positions::epoch(self.raft.term()) {
-            return self.read_point(env, origin, ReadPoint::EpochEnd(epoch));
+            return self.read_point(env, origin, ReadPoint::LaterEpoch);
         }
         let end = self.epoch_end(env, epoch);
         env.effects.done.push((origin, end));
     }
 
-    pub(super) fn epoch_end<S: Storage>(&self, env: &Env<'_, S>, epoch: LeaderEpoch) -> OpResult {
+    fn epoch_end<S: Storage>(&self, env: &Env<'_, S>, epoch: LeaderEpoch) -> OpResult {
         let term = highwater_log::Term(epoch.get());
         let end = env.store.epoch_end(self.group, term);
         let end = end.map_err(|error| self.read_failed(error))?;

@@ -55,7 +55,7 @@ pub(super) enum ReadPoint {
     /// An [`Op::Fetch`] from beyond the log's end.
     Beyond(Offset),
     /// An [`Op::EpochEnd`] of a later epoch than the leader's own.
-    EpochEnd(LeaderEpoch),
+    LaterEpoch,
     /// A batch that does not follow its producer's last one here.
     Refused(ProducerError),
 }

@@ -185,7 +185,7 @@ fn s7_a_leader_that_is_cut_off_tells_no_latest_offset_and_gives_no_barrier() {
 }
 
 #[test]
-fn only_who_still_leads_tells_where_a_later_epoch_ends() {
+fn only_who_still_leads_says_that_there_is_no_later_epoch() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.ask(1, produce("a"));
@@ -199,7 +199,11 @@ fn only_who_still_leads_tells_where_a_later_epoch_ends() {
         epoch: Some(own),
         end_offset: Some(Offset(1)),
     }));
-    assert_eq!(cluster.ask(1, end_of(later)), own_end);
+    let none = Outcome::EpochEnd {
+        epoch: None,
+        end_offset: None,
+    };
+    assert_eq!(cluster.ask(1, end_of(later)), Some(Ok(none)));
 
     cluster.cut(1);
     let [of_own, of_later] = [own, later].map(|epoch| cluster.submit(1, end_of(epoch)));

@@ -112,6 +112,8 @@ fn seeds_that_have_shown_a_bug_are_clean() {
 fn who_has_lost_too_much_refuses_and_does_not_lie() {
     // The only copy of a node has rotted, and it says so.
     check(&Plan::new(4, 1, Profile::Beyond));
+    // All are damaged, so it runs for longer than its records are kept.
+    check(&Plan::new(303, 3, Profile::Beyond));
     let beyond = |seed| Plan::new(seed, nodes_of_seed(seed), Profile::Beyond);
     let runs = check_all(beyond, 1..31);
     let rot = runs.iter().map(|(_, it)| it.faults.get("bit rot"));

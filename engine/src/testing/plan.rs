@@ -80,13 +80,14 @@ pub struct TopicPlan {
     pub retention_ms: Option<u64>,
 }
 
-/// An age in milliseconds that nothing reaches in a run, whatever its clocks do.
+/// An age in milliseconds that nothing reaches in a run that comes to rest, whatever its clocks do.
 const NEVER_OLD_MS: u64 = 15 * 60 * 1_000;
 
 impl TopicPlan {
-    /// Whether anything in it may be removed in a run.
-    pub(super) fn may_shrink(&self) -> bool {
-        self.retention_bytes.is_some() || self.retention_ms.is_some_and(|ms| ms < NEVER_OLD_MS)
+    /// Whether anything in it may be removed in a run of that length.
+    pub(super) fn may_shrink(&self, lasts: Duration) -> bool {
+        let is_reached = |ms| ms < NEVER_OLD_MS || Duration::from_millis(ms) <= lasts;
+        self.retention_bytes.is_some() || self.retention_ms.is_some_and(is_reached)
     }
 }
 
@@ -314,7 +315,8 @@ impl Plan {
     /// Whether what partitions know of a producer may be lost.
     pub(super) fn forgets_producers(&self) -> bool {
         let forgets = |fault: &Fault| matches!(fault.kind, FaultKind::DeleteRecords { .. });
-        self.topics.iter().any(TopicPlan::may_shrink) || self.faults.iter().any(forgets)
+        self.topics.iter().any(|it| it.may_shrink(self.turbulence))
+            || self.faults.iter().any(forgets)
     }
 
     /// The same, but nothing fails, and nobody asks for anything out of turn.

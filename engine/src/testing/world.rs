@@ -25,7 +25,7 @@ use super::disk::{Disk, SimStorage};
 use super::history::{self, History, Partition};
 use super::network::{Network, Pair};
 use super::oracle::{Oracle, Violation, demand};
-use super::plan::{Plan, TopicPlan, stream};
+use super::plan::{Plan, stream};
 use super::trace::Trace;
 use crate::kafka::KafkaService;
 use crate::{
@@ -285,7 +285,7 @@ impl World {
         for seated in &mut self.clients {
             seated.client.give_up(&mut self.history);
         }
-        let retention = self.plan.topics.iter().any(TopicPlan::may_shrink);
+        let retention = self.plan.topics.iter().any(|it| it.may_shrink(self.now));
         let verdict = history::check(&self.history, history::Rules { retention });
         self.report.acked = verdict.acked;
         self.report.read_finally = verdict.read_finally;

@@ -1,4 +1,4 @@
-//! ListOffsets and OffsetForLeaderEpoch: one question a partition, all asked at once.
+//! ListOffsets and OffsetForLeaderEpoch: one question a partition, all asked at once but those that read batches.
 
 use std::time::Duration;
 
@@ -12,10 +12,14 @@ use highwater_record::{BatchHeader, BatchLimits, Compression, LeaderEpoch, Offse
 
 use super::errors::code_of;
 use super::handler::{Context, Directory, Handler, Join, Named, Step};
-use crate::ops::{Fetch, GroupId, OffsetSpec, Op, OpResult, Outcome, ReadFrom};
+use crate::ops::{Fetch, GroupId, OffsetSpec, Op, OpError, OpResult, Outcome, ReadFrom};
 
 /// How long a question may take before it is answered with REQUEST_TIMED_OUT.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How many partitions of a request are searched by time at once. Each may read a batch from the disk, and
+/// some hundred of those are all the memory that a node has.
+const SEARCHES_MAX: usize = 16;
 
 /// The first version of ListOffsets that knows OFFSET_NOT_AVAILABLE (KIP-207).
 const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
@@ -69,6 +73,8 @@ pub(crate) struct QuestionHandler<Q: Question> {
     indexes: Vec<i32>,
     /// What was asked, by place; nothing where it was refused.
     asked: Vec<Option<Asked>>,
+    /// The places of searches by time that have not begun.
+    searches: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -86,6 +92,15 @@ impl<Q: Question> QuestionHandler<Q> {
             parts: Join::default(),
             indexes: Vec::new(),
             asked: Vec::new(),
+            searches: Vec::new(),
+        }
+    }
+
+    fn begin_search(&mut self, cx: &mut Context<'_>) {
+        if let Some(place) = self.searches.pop()
+            && let Some(asked) = &self.asked[place]
+        {
+            cx.ask(place, asked.group, asked.op.clone());
         }
     }
 
@@ -141,7 +156,10 @@ impl<Q: Question> Handler for QuestionHandler<Q> {
             let group = self.question.group(cx.directory, topic, index);
             match (group.and_then(|it| named.once(it)), op) {
                 (Ok(group), Ok(op)) => {
-                    cx.ask(place, group, op.clone());
+                    match is_search(&op) {
+                        true => self.searches.push(place),
+                        false => cx.ask(place, group, op.clone()),
+                    }
                     let told = None;
                     self.asked.push(Some(Asked { group, op, told }));
                 }
@@ -151,6 +169,7 @@ impl<Q: Question> Handler for QuestionHandler<Q> {
                 }
             }
         }
+        (0..SEARCHES_MAX).for_each(|_| self.begin_search(cx));
         match self.step() {
             Step::Wait(_) => Step::Wait(Some(cx.now.monotonic + TIMEOUT)),
             step => step,
@@ -163,12 +182,29 @@ impl<Q: Question> Handler for QuestionHandler<Q> {
         };
         let part = self.question.told(self.indexes[place], result);
         self.parts.set(place, part);
+        if self.asked[place]
+            .as_ref()
+            .is_some_and(|it| is_search(&it.op))
+        {
+            self.begin_search(cx);
+        }
         self.step()
     }
 
     fn handle_timeout(&mut self, _cx: &mut Context<'_>) -> Step {
         self.finish()
     }
+}
+
+/// Whether it looks for a record by its time.
+fn is_search(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::ListOffset {
+            spec: OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp,
+            ..
+        }
+    )
 }
 
 /// Reads the batch at an offset, whatever its size.
@@ -233,20 +269,15 @@ impl Question for ListOffsets {
                         .map_or(-1, LeaderEpoch::to_wire),
                 ),
             Ok(other) => unreachable!("ListOffset is answered by Listed, not {other:?}"),
+            Err(OpError::Busy(_)) => self.refused(index, ErrorCode::OffsetNotAvailable),
             Err(error) => self.refused(index, code_of(&error)),
         }
     }
 
     /// The log finds the batch; which record it is, is written in the batch.
     fn look_into(&self, asked: &Op, told: &Outcome) -> Option<Offset> {
-        match (asked, told) {
-            (
-                Op::ListOffset {
-                    spec: OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp,
-                    ..
-                },
-                Outcome::Listed { offset, .. },
-            ) => *offset,
+        match told {
+            Outcome::Listed { offset, .. } if is_search(asked) => *offset,
             _ => None,
         }
     }

@@ -442,6 +442,10 @@ impl Partition {
         origin: Origin,
         timestamp: i64,
     ) {
+        if self.reads.len() >= READS_MAX {
+            let busy = OpError::Busy("too many reads are under way");
+            return self.done(env.effects, origin, Err(busy));
+        }
         let ticket = self.new_ticket();
         match env
             .store

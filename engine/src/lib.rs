@@ -13,6 +13,7 @@ pub mod controller;
 mod counters;
 mod io;
 pub mod kafka;
+mod memory;
 mod ops;
 mod partition;
 pub mod peer;

@@ -98,7 +98,7 @@ pub(crate) struct FrameBuilder {
 
 /// Spans shorter than this are copied into the encoded part before them: a chunk of its own costs
 /// more (an entry of a gathering write, a packet's boundary) than moving so few bytes.
-pub(crate) const SPLICE_BYTES_MIN: usize = 1_024;
+pub const SPLICE_BYTES_MIN: usize = 1_024;
 
 /// Room for the encoded part of a small message, so that most frames are one allocation.
 const ENCODED_BYTES_USUAL: usize = 256;

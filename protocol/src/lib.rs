@@ -55,7 +55,7 @@ pub use fetch::{
     AbortedTransaction, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
     FetchTopic, FetchTopicResponse, ForgottenTopic, IsolationLevel,
 };
-pub use frame::{Frame, FrameError, LENGTH_BYTES, frame_length, split_frame};
+pub use frame::{Frame, FrameError, LENGTH_BYTES, SPLICE_BYTES_MIN, frame_length, split_frame};
 pub use header::{HeaderError, RequestHeader, decode_response_header};
 pub use produce::{
     Acks, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse,

@@ -1,14 +1,14 @@
 //! Clients' connections on one shard's thread: a task reads requests, another writes answers.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_engine::kafka::REQUESTS_IN_FLIGHT_MAX;
+use highwater_engine::kafka::{CONNECTION_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX};
 use highwater_engine::{ConnId, Input};
 use highwater_net::kafka::{
     BufferRead, ChunkWrite, FrameReader, QuicWriter, ReadLimits, RequestMemory,
@@ -69,8 +69,17 @@ enum Answer {
 /// The requests of one connection that are read and not yet answered to the last byte.
 #[derive(Debug, Default)]
 struct InFlight {
-    count: Cell<usize>,
+    /// The length of each, oldest first.
+    lens: RefCell<VecDeque<usize>>,
     changed: Notify,
+}
+
+impl InFlight {
+    /// Bytes count too: what a request is decoded into lies beside the budget.
+    fn is_full(&self) -> bool {
+        let lens = self.lens.borrow();
+        lens.len() >= REQUESTS_IN_FLIGHT_MAX || lens.iter().sum::<usize>() >= CONNECTION_BYTES_MAX
+    }
 }
 
 impl Clients {
@@ -140,7 +149,7 @@ async fn read_requests<R: BufferRead>(
     in_flight: &InFlight,
 ) -> String {
     loop {
-        while in_flight.count.get() >= REQUESTS_IN_FLIGHT_MAX {
+        while in_flight.is_full() {
             in_flight.changed.notified().await;
         }
         while !host.accepts_input() {
@@ -148,12 +157,12 @@ async fn read_requests<R: BufferRead>(
         }
         match reader.next().await {
             Ok(Some(frame)) => {
-                in_flight.count.set(in_flight.count.get() + 1);
+                in_flight.lens.borrow_mut().push_back(frame.len());
                 host.push(Input::Request { conn, frame });
             }
             Ok(None) => {
                 // A client may shut its sending side and still wait for answers.
-                while in_flight.count.get() > 0 {
+                while !in_flight.lens.borrow().is_empty() {
                     in_flight.changed.notified().await;
                 }
                 return "it has closed".to_owned();
@@ -179,7 +188,7 @@ async fn write_answers<W: PieceWrite>(
                         Err(_) => return format!("it read too little in {patience:?}"),
                     };
                 }
-                in_flight.count.set(in_flight.count.get() - 1);
+                in_flight.lens.borrow_mut().pop_front();
                 in_flight.changed.notify_one();
             }
             Answer::Close => return "it broke the protocol".to_owned(),
@@ -205,6 +214,9 @@ fn cut(chunks: &mut Vec<Bytes>) -> Vec<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+    use highwater_record::{Budget, BufferPool};
+
     use super::*;
 
     fn check(lengths: &[usize], expected: &[usize]) {
@@ -224,6 +236,36 @@ mod tests {
         let sizes: Vec<usize> = pieces.iter().map(|it| it.concat().len()).collect();
         assert_eq!(sizes, expected);
         assert_eq!(pieces.concat().concat(), whole);
+    }
+
+    /// Counts requests, and answers none.
+    impl Host for Cell<usize> {
+        fn push(&self, _: Input) {
+            self.set(self.get() + 1);
+        }
+
+        fn accepts_input(&self) -> bool {
+            true
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_not_read_while_much_of_it_is_unanswered() {
+        let pool = BufferPool::new(Budget::new(64 << 20), 4096);
+        let limits = ReadLimits {
+            frame_bytes_max: 1 << 20,
+            idle: Duration::MAX,
+            frame: Duration::MAX,
+        };
+        for (len, taken) in [(100_u32, 64), (1 << 20, 32)] {
+            let sent = [&len.to_be_bytes()[..], &vec![0; len as usize]]
+                .concat()
+                .repeat(70);
+            let reader = FrameReader::new(&sent[..], RequestMemory::new(pool.clone(), 0), limits);
+            let (host, in_flight) = (Cell::new(0), InFlight::default());
+            let ended = read_requests(&host, ConnId(0), reader, &in_flight).now_or_never();
+            assert_eq!((ended, host.get()), (None, taken));
+        }
     }
 
     #[test]

@@ -513,7 +513,8 @@ fn open_shard(common: &Arc<Common>, id: ShardId, claims: Claims) -> Result<Opene
     let groups = groups_of(&common.directory, id, shards);
     let (store, recovered) = open_store(common, id, shards, storage, &groups)?;
     report(&recovered);
-    let service = KafkaService::new(Desk::new(kafka_config(common, id)));
+    let desk = Desk::new(kafka_config(common, id));
+    let service = KafkaService::new(desk, common.pool.budget().clone());
     let shard = Shard::open(
         shard_config(common, id, shards)?,
         store,

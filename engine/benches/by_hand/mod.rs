@@ -242,12 +242,14 @@ fn open(id: NodeId, nodes: u32, now: Now) -> Node {
     };
     let opened = Store::open(disk.storage(), new_pool(), config, &directory, &[]);
     let (store, recovered) = opened.expect("an empty disk");
+    let pool = new_pool();
+    let service = service(id, nodes, pool.budget().clone());
     let shard = Shard::open(
         shard_config(id, nodes),
         store,
         recovered.groups,
-        new_pool(),
-        service(id, nodes),
+        pool,
+        service,
         now,
     );
     Node {
@@ -285,7 +287,7 @@ fn shard_config(id: NodeId, nodes: u32) -> ShardConfig {
     }
 }
 
-fn service(id: NodeId, nodes: u32) -> KafkaService {
+fn service(id: NodeId, nodes: u32, budget: Budget) -> KafkaService {
     let registration = NodeRegistration {
         node: id,
         incarnation: incarnation(id),
@@ -297,7 +299,7 @@ fn service(id: NodeId, nodes: u32) -> KafkaService {
             port: 9092,
         }],
     };
-    KafkaService::new(Desk::new(KafkaConfig {
+    let desk = Desk::new(KafkaConfig {
         registration,
         shard: ShardId(0),
         cluster_id: "by hand".to_owned(),
@@ -310,5 +312,6 @@ fn service(id: NodeId, nodes: u32) -> KafkaService {
             ..ClusterDefaults::default()
         },
         seed: id.0.into(),
-    }))
+    });
+    KafkaService::new(desk, budget)
 }

@@ -3,12 +3,18 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use highwater_record::{Budget, Charge};
 
 use super::refusals::Refusals;
 
 /// How many requests of one connection may be on their way. The server stops reading before
 /// that; a connection that passes it all the same is closed.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 64;
+
+/// How many bytes a connection may have of requests that are not answered, and again of answers that it has
+/// not taken, those to fetches aside (RULES.md 6.2). With more of the first the server stops reading; with
+/// more of the second it is closed. One alone may be larger.
+pub const CONNECTION_BYTES_MAX: usize = 32 << 20;
 
 /// A request's number in the life of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,6 +29,8 @@ pub(crate) struct Connection {
     /// Nothing is taken any more; what is under way is answered, then the connection closed.
     closing: bool,
     close_told: bool,
+    /// Of large answers, once there was one.
+    untaken: Option<Budget>,
     pub(crate) refusals: Refusals,
 }
 
@@ -40,6 +48,8 @@ enum SlotState {
     Answered(Vec<Bytes>),
     /// Done without an answer.
     Silent,
+    /// Its answer cannot be sent, and a later one would be taken for it.
+    Lost,
 }
 
 /// What a connection gives out.
@@ -65,11 +75,27 @@ impl Connection {
         true
     }
 
+    /// Room for an answer of so many bytes, unless too much of earlier ones is still held.
+    pub(crate) fn charge(&mut self, bytes: usize) -> Option<Charge> {
+        let untaken = self
+            .untaken
+            .get_or_insert_with(|| Budget::new(CONNECTION_BYTES_MAX));
+        untaken.charge(bytes.min(CONNECTION_BYTES_MAX)).ok()
+    }
+
     /// The answer of a request; an empty one for none.
     pub(crate) fn answer(&mut self, request: RequestId, chunks: Option<Vec<Bytes>>) {
         let slot = self.slots.iter_mut().find(|slot| slot.request == request);
         if let Some(slot) = slot {
             slot.state = chunks.map_or(SlotState::Silent, SlotState::Answered);
+        }
+    }
+
+    /// Ends the connection where the answer of a request would come.
+    pub(crate) fn lose(&mut self, request: RequestId) {
+        self.closing = true;
+        if let Some(slot) = self.slots.iter_mut().find(|slot| slot.request == request) {
+            slot.state = SlotState::Lost;
         }
     }
 
@@ -91,11 +117,11 @@ impl Connection {
                 self.slots.pop_front();
                 Some(Outgoing::Response(Vec::new()))
             }
-            None if self.closing && !self.close_told => {
+            None | Some(SlotState::Lost) if self.closing && !self.close_told => {
                 self.close_told = true;
                 Some(Outgoing::Close)
             }
-            None => None,
+            None | Some(SlotState::Lost) => None,
         }
     }
 
@@ -130,6 +156,18 @@ mod tests {
         assert_eq!(connection.poll(), response("a"));
         assert_eq!(connection.poll(), Some(Outgoing::Response(Vec::new())));
         assert_eq!(connection.poll(), response("c"));
+        assert_eq!(connection.poll(), None);
+    }
+
+    #[test]
+    fn nothing_follows_an_answer_that_is_lost() {
+        let mut connection = Connection::default();
+        assert!((0..3).all(|number| connection.open(RequestId(number))));
+        connection.lose(RequestId(1));
+        connection.answer(RequestId(2), chunks("c"));
+        connection.answer(RequestId(0), chunks("a"));
+        assert_eq!(connection.poll(), response("a"));
+        assert_eq!(connection.poll(), Some(Outgoing::Close));
         assert_eq!(connection.poll(), None);
     }
 

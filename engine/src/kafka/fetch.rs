@@ -20,10 +20,18 @@ use highwater_record::{Buffer, LeaderEpoch, Offset};
 
 use super::errors::code_of_fetch;
 use super::handler::{Context, Handler, Named, Step};
+use crate::memory::left_for_clients;
 use crate::ops::{Fetch, Fetched, GroupId, Op, OpError, OpResult, Outcome, ReadFrom};
 
 /// The most bytes of batches in a response, whatever the client asks for (RULES.md 6.2).
 pub const RESPONSE_BYTES_MAX: usize = 50 << 20;
+
+/// What part of the memory that is left for clients one response may take. Consumers that are slow to take
+/// theirs so get less and less, until their sockets hold all of it, and leave memory to the others.
+const RESPONSE_DIVISOR: usize = 4;
+
+/// What a response may have however little that is, in bytes.
+const RESPONSE_SHARE_MIN: usize = 1 << 20;
 
 /// No poll waits longer, whatever the client asks for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -153,7 +161,7 @@ impl FetchHandler {
         Self {
             request,
             parts: Vec::new(),
-            bytes_min: bytes_min.min(bytes_max),
+            bytes_min,
             bytes_max,
             deadline: Duration::ZERO,
             bytes: 0,
@@ -207,7 +215,10 @@ impl FetchHandler {
             return Step::Wait(None);
         }
         let failed = |part: &Part| matches!(part.state, State::Failed(_));
+        // What it has is not kept waiting for more while others need the memory.
+        let is_in_the_way = self.bytes > 0 && share(cx) < RESPONSE_SHARE_MIN;
         if self.is_enough()
+            || is_in_the_way
             || cx.now.monotonic >= self.deadline
             || self.parts.is_empty()
             || self.parts.iter().any(failed)
@@ -343,6 +354,11 @@ impl FetchHandler {
     }
 }
 
+/// What one response may take of the memory just now, in bytes.
+fn share(cx: &Context<'_>) -> usize {
+    left_for_clients(cx.budget) / RESPONSE_DIVISOR
+}
+
 fn respond(error: ErrorCode, topics: Vec<FetchTopicResponse<Vec<Bytes>>>) -> Step {
     Step::Answer(
         FetchResponse {
@@ -371,6 +387,8 @@ impl Handler for FetchHandler {
         if let Some(code) = self.refusal() {
             return self.refuse(code);
         }
+        self.bytes_max = self.bytes_max.min(share(cx).max(RESPONSE_SHARE_MIN));
+        self.bytes_min = self.bytes_min.min(self.bytes_max);
         let wait = u64::try_from(self.request.max_wait_ms).unwrap_or(0);
         self.deadline = cx.now.monotonic + Duration::from_millis(wait).min(WAIT_MAX);
         let mut named = Named::default();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_protocol::{ErrorCode, Response};
+use highwater_record::Budget;
 
 use super::refusals::Refusals;
 use crate::config::TopicConfigs;
@@ -44,6 +45,8 @@ pub(crate) trait Handler {
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) directory: &'a dyn Directory,
+    /// The node's memory.
+    pub(crate) budget: &'a Budget,
     /// What the request's connection was refused.
     pub(crate) refusals: &'a mut Refusals,
     ops: &'a mut OpQueue,
@@ -62,6 +65,7 @@ impl<'a> Context<'a> {
     pub(crate) fn new(
         now: Now,
         directory: &'a dyn Directory,
+        budget: &'a Budget,
         refusals: &'a mut Refusals,
         ops: &'a mut OpQueue,
         asked: &'a mut Vec<Asked>,
@@ -69,6 +73,7 @@ impl<'a> Context<'a> {
         Self {
             now,
             directory,
+            budget,
             refusals,
             ops,
             asked,

@@ -20,7 +20,7 @@ mod service;
 mod tests;
 
 pub use cluster::{Desk, KafkaConfig};
-pub use connection::{REQUESTS_IN_FLIGHT_MAX, RequestId};
+pub use connection::{CONNECTION_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, RequestId};
 pub use fetch::RESPONSE_BYTES_MAX;
 pub use handler::{Directory, PartitionRef};
 pub use service::{Cluster, ClusterOutput, KafkaService};

@@ -13,7 +13,7 @@ use highwater_protocol::{
         FindCoordinatorResponse, StrBytes,
     },
 };
-use highwater_record::Buffer;
+use highwater_record::{Budget, Buffer};
 
 use super::cluster::Desk;
 use super::connection::{Connection, Outgoing, RequestId};
@@ -24,6 +24,7 @@ use super::produce::ProduceHandler;
 use super::quorum::Quorums;
 use super::refusals::Refusals;
 use crate::io::{ConnId, LeaderHint, Now};
+use crate::memory::{UNCHARGED_BYTES_MAX, charge_held, heap_bytes, with_charge};
 use crate::ops::{GroupId, OpId, OpQueue, OpResult};
 use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 
@@ -115,6 +116,7 @@ pub enum ClusterOutput {
 /// Serves Kafka's clients on one shard.
 pub struct KafkaService<C = Desk> {
     cluster: C,
+    budget: Budget,
     connections: BTreeMap<ConnId, Connection>,
     running: BTreeMap<RequestId, Running>,
     /// Operations asked by handlers: by which request, and for which place in it.
@@ -236,11 +238,12 @@ fn no_coordinator(version: i16, request: &FindCoordinatorRequest) -> Response {
 }
 
 impl<C: Cluster> KafkaService<C> {
-    /// A service without connections.
+    /// A service without connections. `budget` is that of its shard's pool.
     #[must_use]
-    pub fn new(cluster: C) -> Self {
+    pub fn new(cluster: C, budget: Budget) -> Self {
         Self {
             cluster,
+            budget,
             connections: BTreeMap::new(),
             running: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -292,7 +295,7 @@ impl<C: Cluster> KafkaService<C> {
         match route(header.version, request) {
             Route::Answer(response) => {
                 self.running.insert(id, running);
-                self.finish(id, Some(&response), ops);
+                self.finish(id, Some(response), ops);
             }
             Route::Handler(handler) => {
                 running.by = By::Handler(Some(handler));
@@ -326,7 +329,7 @@ impl<C: Cluster> KafkaService<C> {
         let mut none = Refusals::default();
         let connection = self.connections.get_mut(&running.conn);
         let refusals = connection.map_or(&mut none, |connection| &mut connection.refusals);
-        let mut cx = Context::new(now, &self.cluster, refusals, ops, &mut asked);
+        let mut cx = Context::new(now, &self.cluster, &self.budget, refusals, ops, &mut asked);
         let step = step(&mut *handler, &mut cx);
         *slot = Some(handler);
         for Asked {
@@ -346,7 +349,7 @@ impl<C: Cluster> KafkaService<C> {
                 }
                 self.deadlines.insert((deadline, id));
             }
-            Step::Answer(response) => self.finish(id, Some(&response), ops),
+            Step::Answer(response) => self.finish(id, Some(response), ops),
             Step::Silent => self.finish(id, None, ops),
             Step::Close => {
                 let conn = running.conn;
@@ -357,19 +360,51 @@ impl<C: Cluster> KafkaService<C> {
     }
 
     /// Ends a request and hands its answer to its connection.
-    fn finish(&mut self, id: RequestId, response: Option<&Response>, ops: &mut OpQueue) {
+    fn finish(&mut self, id: RequestId, response: Option<Response>, ops: &mut OpQueue) {
         let Some(running) = self.forget(id, ops) else {
             return;
         };
-        let encoded = response.map(|r| r.encode(running.version, running.correlation_id));
-        match encoded.transpose() {
-            Ok(chunks) => self.deliver(running.conn, id, chunks),
-            Err(error) => {
-                tracing::error!(conn = running.conn.0, %error, "an answer cannot be encoded");
-                self.deliver(running.conn, id, None);
-                self.close(running.conn);
-            }
+        let Some(response) = response else {
+            return self.deliver(running.conn, id, None);
+        };
+        if let Some(chunks) = self.encode(&running, response) {
+            self.deliver(running.conn, id, Some(chunks));
+        } else if let Some(connection) = self.connections.get_mut(&running.conn) {
+            connection.lose(id);
+            self.flush(running.conn);
         }
+    }
+
+    /// An answer that counts until its last byte is taken; none if its connection is to be closed instead.
+    fn encode(&mut self, running: &Running, response: Response) -> Option<Vec<Bytes>> {
+        let conn = running.conn;
+        let mut chunks = response
+            .encode(running.version, running.correlation_id)
+            .inspect_err(
+                |error| tracing::error!(conn = conn.0, %error, "an answer cannot be encoded"),
+            )
+            .ok()?;
+        let bytes: usize = chunks.iter().map(Bytes::len).sum();
+        let charge = match response {
+            _ if bytes <= UNCHARGED_BYTES_MAX => None,
+            Response::Fetch(fetched) => {
+                // The batches go first, with what they were charged when they were read.
+                let parts = fetched.topics.into_iter().flat_map(|it| it.partitions);
+                let batches = parts.flat_map(|it| it.records).map(|it| it.len());
+                charge_held(&self.budget, heap_bytes(batches))
+            }
+            _ => {
+                let Some(charge) = self.connections.get_mut(&conn)?.charge(bytes) else {
+                    tracing::debug!(conn = conn.0, "too many answers are not taken");
+                    return None;
+                };
+                Some(charge)
+            }
+        };
+        if let (Some(charge), Some(last)) = (charge, chunks.last_mut()) {
+            *last = with_charge(std::mem::take(last), charge);
+        }
+        Some(chunks)
     }
 
     /// Removes a request and cancels what it still waits for.
@@ -413,12 +448,12 @@ impl<C: Cluster> KafkaService<C> {
     fn take_cluster_outputs(&mut self, ops: &mut OpQueue) {
         while let Some(output) = self.cluster.poll_output() {
             match output {
-                ClusterOutput::Answer(id, response) => self.finish(id, Some(&response), ops),
+                ClusterOutput::Answer(id, response) => self.finish(id, Some(response), ops),
                 ClusterOutput::Dismiss(id, response) => {
                     if let Some(running) = self.running.get(&id) {
                         self.close(running.conn);
                     }
-                    self.finish(id, Some(&response), ops);
+                    self.finish(id, Some(response), ops);
                 }
                 ClusterOutput::Message { to, message } => {
                     let output = ServiceOutput::Message { to, message };

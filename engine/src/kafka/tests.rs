@@ -13,7 +13,9 @@ use highwater_protocol::{
     Acks, ApiKey, Call, ErrorCode, FetchPartition, FetchRequest, FetchTopic, IsolationLevel,
     LENGTH_BYTES, ProducePartition, ProduceRequest, ProduceTopic, Request, RequestHeader,
 };
-use highwater_record::{Buffer, Compression, LeaderEpoch, Offset, RecordBatch, RecordBatchBuilder};
+use highwater_record::{
+    Budget, Buffer, Compression, LeaderEpoch, Offset, RecordBatch, RecordBatchBuilder,
+};
 
 use super::*;
 use crate::config::{ConfigChange, TopicConfigs};
@@ -24,6 +26,7 @@ use crate::ops::{
 use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 
 mod limits;
+mod memory;
 
 const CONN: ConnId = ConnId(1);
 const WALL_MS: i64 = 1_700_000_000_000;
@@ -90,6 +93,7 @@ impl Cluster for Topics {
 /// A service, and the partitions' side played by the test.
 struct Bench {
     service: KafkaService<Topics>,
+    budget: Budget,
     ops: OpQueue,
     now: Now,
 }
@@ -103,12 +107,17 @@ impl Bench {
         configs
             .change("message.timestamp.before.max.ms", day, 1)
             .unwrap();
+        let budget = Budget::new(1 << 30);
         Self {
-            service: KafkaService::new(Topics {
-                partitions,
-                configs,
-                metadata_asked: Vec::new(),
-            }),
+            service: KafkaService::new(
+                Topics {
+                    partitions,
+                    configs,
+                    metadata_asked: Vec::new(),
+                },
+                budget.clone(),
+            ),
+            budget,
             ops: OpQueue::new(),
             now: Now {
                 monotonic: Duration::from_secs(1),

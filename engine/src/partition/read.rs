@@ -4,11 +4,12 @@
 use highwater_consensus::{Lane, LogIndex, NodeId, Session};
 use highwater_log::storage::Storage;
 use highwater_log::{self as log, Entry, EntryKind, Lookup, Read, ReadError, TimestampOffset};
-use highwater_record::{BATCH_HEADER_BYTES, Buffer, BufferPool, Charge, Offset};
+use highwater_record::{BATCH_HEADER_BYTES, Budget, Buffer, Charge, Offset};
 
 use super::waiting::ReadPoint;
 use super::{Effects, Env, Origin, Partition};
 use crate::counters::count;
+use crate::memory::{charge_held, heap_bytes, left_for_clients, with_charge};
 use crate::ops::{
     CommittedEntry, CommittedKind, Fetch, Fetched, OpError, OpResult, Outcome, ReadFrom,
 };
@@ -16,12 +17,6 @@ use crate::positions::{self, Control};
 
 /// How many reads of the disk may be under way in a partition; more are refused as busy.
 pub(super) const READS_MAX: usize = 1_024;
-
-/// How many eighths of the memory may be in use when more is read for clients. What is read is held
-/// until the client has taken it, and clients take their time: what they hold must not stop those
-/// who write. An eighth is always left to reads beside a tail cache of half the memory, the most
-/// that it may have.
-const FETCH_EIGHTHS: usize = 5;
 
 /// How many bytes are read for a fetch at once; it goes on from there.
 const FETCH_STEP_BYTES_MAX: usize = 8 << 20;
@@ -86,13 +81,6 @@ pub(super) struct Gather {
     attempt: u8,
     /// Memory for what the disk is to deliver, set aside as long as nobody has taken it.
     promised: Option<Charge>,
-}
-
-/// How many bytes may still be read for clients.
-fn left_for_clients(pool: &BufferPool) -> usize {
-    let budget = pool.budget();
-    let most = budget.limit() / 8 * FETCH_EIGHTHS;
-    most.saturating_sub(budget.used())
 }
 
 /// Where a fetch begins.
@@ -196,7 +184,7 @@ impl Partition {
     fn gather<S: Storage>(&mut self, env: &mut Env<'_, S>, mut gather: Gather) {
         loop {
             gather.promised = None;
-            let left = left_for_clients(env.pool) / 2;
+            let left = left_for_clients(env.pool.budget()) / 2;
             if left == 0 {
                 // As if there were nothing more yet: the consumer waits, and asks again.
                 return self.fetch_done(env.effects, gather);
@@ -213,7 +201,7 @@ impl Partition {
                 .read_in_turn(self.group, gather.from, room, ticket)
             {
                 Ok(Read::Ready(entries)) => {
-                    if self.gathered(&mut gather, entries) {
+                    if self.gathered(env.pool.budget(), &mut gather, entries) {
                         return self.fetch_done(env.effects, gather);
                     }
                 }
@@ -230,7 +218,18 @@ impl Partition {
     }
 
     /// Takes what was read. Whether the fetch has all that it may have.
-    fn gathered(&mut self, gather: &mut Gather, entries: Vec<Entry>) -> bool {
+    fn gathered(&mut self, budget: &Budget, gather: &mut Gather, entries: Vec<Entry>) -> bool {
+        let before = gather.spans.len();
+        let has_all = self.take_batches(gather, entries);
+        let new = &mut gather.spans[before..];
+        gather.promised = None;
+        if let Some(charge) = charge_held(budget, heap_bytes(new.iter().map(|it| it.len()))) {
+            new[0] = with_charge(new[0].clone().into(), charge).into();
+        }
+        has_all
+    }
+
+    fn take_batches(&mut self, gather: &mut Gather, entries: Vec<Entry>) -> bool {
         let commit = positions::index_to_log(self.raft.commit_index());
         let high_watermark = self.visible_end();
         let Gather { fetch, .. } = *gather;
@@ -370,7 +369,7 @@ impl Partition {
             Some(PendingRead::Fetch(mut gather)) => match result {
                 Ok(entries) => {
                     gather.attempt = 1;
-                    if self.gathered(&mut gather, entries) {
+                    if self.gathered(env.pool.budget(), &mut gather, entries) {
                         self.fetch_done(env.effects, gather);
                     } else {
                         self.gather(env, gather);

@@ -93,7 +93,8 @@ impl Node {
             wall_ms: 1_700_000_000_000,
         };
         let groups = recovered.groups;
-        let shard = Shard::open(shard_config(), store, groups, pool, service(), now);
+        let service = service(pool.budget().clone());
+        let shard = Shard::open(shard_config(), store, groups, pool, service, now);
         let mut node = Self {
             shard: shard.expect("it was left whole"),
             now,
@@ -189,8 +190,8 @@ fn shard_config() -> ShardConfig {
     }
 }
 
-fn service() -> KafkaService {
-    KafkaService::new(Desk::new(KafkaConfig {
+fn service(budget: Budget) -> KafkaService {
+    let desk = Desk::new(KafkaConfig {
         registration: NodeRegistration {
             node: NODE,
             incarnation: INCARNATION,
@@ -213,7 +214,8 @@ fn service() -> KafkaService {
             ..ClusterDefaults::default()
         },
         seed: 7,
-    }))
+    });
+    KafkaService::new(desk, budget)
 }
 
 /// What is said to a node: a byte of which connection and what, then as many bytes of a frame as

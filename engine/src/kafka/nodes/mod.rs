@@ -160,7 +160,7 @@ impl Nodes {
                 controller: (shard == 0).then_some(controller),
                 last_known_wall_ms: None,
             };
-            let service = KafkaService::new(Desk::new(KafkaConfig {
+            let desk = Desk::new(KafkaConfig {
                 registration: registration.clone(),
                 shard: ShardId(shard),
                 cluster_id: "nodes".to_owned(),
@@ -173,8 +173,9 @@ impl Nodes {
                     ..ClusterDefaults::default()
                 },
                 seed,
-            }));
+            });
             let pool = BufferPool::new(Budget::new(64 << 20), 4096);
+            let service = KafkaService::new(desk, pool.budget().clone());
             let shard = Shard::open(config, store, recovered, pool, service, now);
             node.shards.push(shard.unwrap());
         }

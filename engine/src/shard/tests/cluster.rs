@@ -494,6 +494,11 @@ impl Cluster {
         budget.charge(left).unwrap()
     }
 
+    /// What is in use of a shard's memory, in bytes; its log has other.
+    pub(super) fn memory_used(&self, number: u32) -> usize {
+        self.nodes[&NodeId(number)].budget.used()
+    }
+
     /// How much is remembered of producers in groups that come from now on.
     pub(super) fn limit_producers(&mut self, number: u32, limit: usize) {
         self.shard(NodeId(number)).producers = ProducerCount::new(limit);

@@ -121,3 +121,12 @@ fn a_read_that_gives_way_to_writes_does_not_wait_for_housekeeping() {
         "{sleep:?}"
     );
 }
+
+#[test]
+fn f75_many_small_batches_are_charged_while_they_are_held() {
+    let mut cluster = Cluster::new(1);
+    (0..100).for_each(|_| _ = cluster.ask(1, produce("a")));
+    let before = cluster.memory_used(1);
+    let _held = fetched(&mut cluster, 0, 1 << 20);
+    assert!(cluster.memory_used(1) > before + 100 * 128);
+}

@@ -48,8 +48,8 @@ impl World {
         self.judge_alarms(id, &opened.alarms)?;
         for (shard, (store, recovered)) in (0..shards).map(ShardId).zip(opened.stores) {
             let config = self.shard_config(id, shard);
-            let service = self.service(id, shard, life);
             let budget = Budget::new(POOL_BYTES);
+            let service = self.service(id, shard, life, budget.clone());
             let pool = BufferPool::new(budget.clone(), 4096);
             let shard = Shard::open(config, store, recovered, pool, service, now);
             let shard = shard.map_err(|error| Violation {
@@ -153,7 +153,7 @@ impl World {
         }
     }
 
-    fn service(&mut self, id: NodeId, shard: ShardId, life: u64) -> KafkaService {
+    fn service(&mut self, id: NodeId, shard: ShardId, life: u64, budget: Budget) -> KafkaService {
         let registration = NodeRegistration {
             node: id,
             incarnation: incarnation_of(id),
@@ -165,7 +165,7 @@ impl World {
                 port: 9092,
             }],
         };
-        KafkaService::new(Desk::new(KafkaConfig {
+        let desk = Desk::new(KafkaConfig {
             registration,
             shard,
             cluster_id: "simulated".to_owned(),
@@ -178,7 +178,8 @@ impl World {
                 ..ClusterDefaults::default()
             },
             seed: self.rng.u64(..),
-        }))
+        });
+        KafkaService::new(desk, budget)
     }
 
     /// The power of a node is cut: what was not durable survives by chance.

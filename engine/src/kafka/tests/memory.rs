@@ -1,0 +1,93 @@
+//! What clients ask for, and do not take.
+
+use super::*;
+use crate::memory::left_for_clients;
+
+#[test]
+fn f75_copies_of_small_batches_count_until_they_are_taken() {
+    let mut bench = Bench::new(1);
+    bench.send(&fetch(0, 1 << 20, &[0]), 12, 1);
+    let (id, ..) = bench.asked()[0];
+    bench.answer(id, fetched(&[&[7; 500][..]; 1_000], 1_000));
+    let answer = bench.service.poll_output();
+    assert!((500_000..700_000).contains(&bench.budget.used()));
+    drop(answer);
+    assert_eq!(bench.budget.used(), 0);
+}
+
+#[test]
+fn f75_a_response_leaves_most_of_the_memory_to_others() {
+    for (left_mib, mib) in [(400, 50), (40, 10), (1, 1)] {
+        let mut bench = Bench::new(60);
+        let _held = bench
+            .budget
+            .charge(left_for_clients(&bench.budget) - (left_mib << 20));
+        let mut request = fetch(500, i32::MAX, &[0; 60]);
+        request.min_bytes = i32::MAX;
+        bench.send(&request, 12, 1);
+        let mut asked = bench.asked();
+        while let Some((id, _, Op::Fetch(op))) = asked.pop() {
+            bench.answer(id, fetched(&[&vec![0; op.max_bytes]], 1));
+            asked.extend(bench.asked());
+        }
+        assert_eq!(bench.response().unwrap().1.len() >> 20, mib);
+    }
+}
+
+#[test]
+fn a_poll_does_not_wait_for_its_minimum_with_the_last_of_the_memory() {
+    for (left_mib, waits) in [(8, true), (1, false)] {
+        let mut bench = Bench::new(1);
+        let _held = bench
+            .budget
+            .charge(left_for_clients(&bench.budget) - (left_mib << 20));
+        let mut request = fetch(500, 1 << 20, &[0]);
+        request.min_bytes = 1_000;
+        bench.send(&request, 12, 1);
+        let (id, ..) = bench.asked()[0];
+        bench.answer(id, fetched(&[b"little"], 1));
+        assert_eq!(bench.response().is_none(), waits);
+    }
+}
+
+#[test]
+fn f75_who_leaves_many_large_answers_lying_is_closed() {
+    let keys = vec![StrBytes::from_string("k".repeat(30_000)); 400];
+    let request = FindCoordinatorRequest::default().with_coordinator_keys(keys);
+    let mut bench = Bench::new(1);
+    for number in 0..4 {
+        bench.send(&request, 4, number);
+        assert_eq!(bench.response().unwrap().0, number);
+    }
+    (0..3).for_each(|number| bench.send(&request, 4, number));
+    assert!(bench.response().is_some() && bench.response().is_some());
+    assert!(bench.is_closed());
+}
+
+#[test]
+fn searches_by_time_take_turns_and_other_questions_do_not() {
+    // Every other one asks for the end.
+    let partitions = (0..100).map(|index| {
+        let partition = ListOffsetsPartition::default().with_partition_index(index);
+        partition.with_timestamp((index % 2 - 1).into())
+    });
+    let topic = ListOffsetsTopic::default()
+        .with_name(StrBytes::from_static_str("flights").into())
+        .with_partitions(partitions.collect());
+    let mut bench = Bench::new(100);
+    bench.send(
+        &ListOffsetsRequest::default().with_topics(vec![topic]),
+        7,
+        1,
+    );
+    for count in [50 + 16, 16, 16, 2] {
+        let asked = bench.asked();
+        assert_eq!(asked.len(), count);
+        for (id, ..) in asked {
+            bench.answer(id, Err(OpError::Busy("reading")));
+        }
+    }
+    for part in &bench.expect::<ListOffsetsRequest>(7).topics[0].partitions {
+        assert_eq!(part.error_code, ErrorCode::OffsetNotAvailable.code());
+    }
+}

@@ -14,10 +14,11 @@ use quinn_proto::crypto::HmacKey;
 use quinn_proto::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs as provider};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use rustls_pki_types::CertificateDer;
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use x509_parser::extensions::GeneralName;
 
 use crate::ca::Credentials;
@@ -46,6 +47,9 @@ pub enum TlsError {
     /// The node's own certificate is not a node's.
     #[error("this node's certificate: {0}")]
     Identity(#[from] CertificateError),
+    /// The node's own certificate is not of a trusted authority, or not valid now.
+    #[error("peers would refuse this node's certificate: {0}")]
+    Refused(#[source] rustls::Error),
 }
 
 /// A certificate that does not say which node holds it.
@@ -80,6 +84,28 @@ impl Trust {
     #[must_use]
     pub fn from_pem(text: &str) -> Option<Trust> {
         pem::certificates(text.as_bytes()).map(Trust)
+    }
+
+    /// Looks at a node's certificate as a peer with this trust would now, dialling and dialled.
+    ///
+    /// # Errors
+    ///
+    /// [`TlsError::Refused`] with the peer's reason, or those of [`PeerTls::new`].
+    pub fn verify_node(&self, credentials: &Credentials) -> Result<(), TlsError> {
+        let chain = credentials.chain.split_first();
+        let (own, between) = chain.ok_or(CertificateError::NotANode { found: 0 })?;
+        let name = ServerName::try_from(identity_of(own)?.peer_name());
+        let name = name.map_err(|_| CertificateError::Malformed)?;
+        let (roots, now) = (self.roots()?, UnixTime::now());
+        WebPkiClientVerifier::builder_with_provider(roots.clone(), crypto_provider())
+            .build()?
+            .verify_client_cert(own, between, now)
+            .map_err(TlsError::Refused)?;
+        WebPkiServerVerifier::builder_with_provider(roots, crypto_provider())
+            .build()?
+            .verify_server_cert(own, between, &name, &[], now)
+            .map_err(TlsError::Refused)?;
+        Ok(())
     }
 
     pub(crate) fn of(authorities: Vec<CertificateDer<'static>>) -> Trust {

@@ -3,6 +3,8 @@
 //! One table says of each number what it means, what kind it is and what it is called; the
 //! struct for those who embed a node and the metrics both come from it.
 
+use std::sync::atomic::Ordering;
+
 use highwater_engine::{PartitionCounters, ShardCounters, ShardGauges};
 use highwater_log::{self as log, storage};
 use highwater_net::peer::PeerCounters;
@@ -239,6 +241,8 @@ node_counters! {
     /// 1 if clients on other machines are accepted although they are neither encrypted nor
     /// authenticated (`insecure_no_auth`), else 0.
     gauge insecure_no_auth;
+    /// When the first of the certificates in use ends, in seconds since the Unix epoch.
+    gauge certificate_expiry_seconds;
     /// Clients' connections that are open.
     gauge connections;
     /// Bytes of the memory budget in use.
@@ -268,6 +272,7 @@ impl NodeCounters {
         let budget = common.pool.budget();
         Self {
             insecure_no_auth: common.config.insecure_no_auth.into(),
+            certificate_expiry_seconds: common.certificate_expiry_seconds.load(Ordering::Relaxed),
             connections: count(common.admission.connections()),
             memory_used_bytes: count(budget.used()),
             memory_limit_bytes: count(budget.limit()),

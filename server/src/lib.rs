@@ -32,6 +32,7 @@
 //! `examples/embed.rs` is the whole of a first program, `examples/kv.rs` a replicated map.
 
 mod bulk;
+mod certificates;
 mod clients;
 pub mod config;
 mod counters;

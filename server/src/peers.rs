@@ -8,6 +8,7 @@ use bytes::Bytes;
 use highwater_engine::{Input, Lane, NodeId, Session};
 use highwater_log::Incarnation;
 use highwater_log::storage::Storage;
+use highwater_net::PeerTls;
 use highwater_net::peer::{
     self, DialError, OutboxLimits, PeerCounters, PeerEndpoint, PeerEvent, PeerEvents,
     PeerTransport, RefusalReason, SendError, SessionNumber,
@@ -152,6 +153,11 @@ impl Peers {
             }
             Err(error) => tracing::debug!(to = to.0, %error, "a frame is dropped"),
         }
+    }
+
+    /// For the handshakes to come. It must be of the same node.
+    pub(crate) fn replace_tls(&self, tls: PeerTls) {
+        self.endpoint.replace_tls(tls);
     }
 
     /// The node is about to stop.

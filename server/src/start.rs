@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -31,15 +32,17 @@ use highwater_net::peer::{
     Peer, PeerConfig, PeerEndpoint, PeerTransport, StartError as PeersError,
 };
 use highwater_net::{
-    Boot, Credentials, Incarnation, ListenerTls, NodeIdentity, PeerTls, PemError, TlsError, Trust,
-    UDP_RECEIVE_BYTES_WANTED, udp_receive_bytes,
+    Boot, ClusterId, Incarnation, NodeIdentity, PemError, TlsError, UDP_RECEIVE_BYTES_WANTED,
+    udp_receive_bytes,
 };
 use highwater_record::{Budget, BufferPool, let_allocator_keep};
 use rustix::process::{Resource, getrlimit};
 use tokio::runtime;
+use tokio::sync::watch;
 use tokio::task::LocalSet;
 
 use crate::bulk::BulkSender;
+use crate::certificates::{self, Certificates};
 use crate::clients::Terms;
 use crate::config::{self, Config, ConfigError, StorageChoice};
 use crate::mailbox::{Mail, Mailbox};
@@ -154,6 +157,10 @@ pub(crate) struct Common {
     pub(crate) seed: u64,
     /// What time it was when the node ran last, as far as it knew.
     pub(crate) last_known_wall_ms: Option<i64>,
+    /// Those that the node was started with.
+    pub(crate) first_certificates: Certificates,
+    /// When the first of those in use ends, since the Unix epoch.
+    pub(crate) certificate_expiry_seconds: AtomicU64,
     /// Why the node has closed itself: the first reason that a shard had.
     pub(crate) failure: OnceLock<NodeError>,
 }
@@ -204,6 +211,7 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
     let pool = BufferPool::new(Budget::new(budget), data.alignment());
     let directory = open_identity(&config, &data, &pool, shards)?;
     report_directory(&directory);
+    let certificates = Certificates::read(&config.tls, node_identity(&directory)?)?;
     let cache = usize::try_from(config.limits.tail_cache()).unwrap_or(usize::MAX);
     let common = Arc::new(Common {
         requests: RequestMemory::new(pool.clone(), cache),
@@ -213,6 +221,8 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
         places: Places::default(),
         clock: Clock::start(),
         last_known_wall_ms: wall_clock::read(&wall_clock::path(&config)),
+        certificate_expiry_seconds: certificates.expiry_seconds().into(),
+        first_certificates: certificates,
         config,
         directory,
         failure: OnceLock::new(),
@@ -447,9 +457,8 @@ fn run(
         };
         let mut accepting = vec![tokio::task::spawn_local(thread.clone().accept(acceptor))];
         if let Some(listener) = listener {
-            accepting.push(tokio::task::spawn_local(
-                thread.clone().accept_quic(listener),
-            ));
+            let served = serve_tls(common.clone(), thread.clone(), listener);
+            accepting.push(tokio::task::spawn_local(served));
         }
         if let Some(scrapes) = scrapes {
             accepting.push(tokio::task::spawn_local(metrics::serve(
@@ -478,6 +487,18 @@ fn run(
             let _ = tokio::time::timeout(CLOSE_MAX, peers.close()).await;
         }
     });
+}
+
+/// Takes in clients over QUIC, and keeps the certificates up to date that they and the peers see.
+async fn serve_tls(common: Arc<Common>, thread: Rc<Thread<RealStorage>>, listener: QuicListener) {
+    let (renew, renewed) = watch::channel(common.first_certificates.listener.clone());
+    let watched = certificates::watch(common, |next| {
+        renew.send_replace(next.listener.clone());
+        if let Some(peers) = &thread.peers {
+            peers.replace_tls(next.peer.clone());
+        }
+    });
+    tokio::join!(watched, thread.clone().accept_quic(listener, renewed));
 }
 
 /// A shard that is ready to be driven.
@@ -566,7 +587,7 @@ const UNREAD_DIVISOR: usize = 4;
 
 fn open_quic(common: &Common) -> Result<QuicListener, StartError> {
     let config = &common.config;
-    let tls = Credentials::read(&config.tls.client_certificate, &config.tls.client_key)?;
+    let tls = &common.first_certificates.listener;
     let settings = QuicListenerConfig {
         listen: common.kafka,
         idle: Duration::from_millis(config.limits.idle_ms),
@@ -574,7 +595,7 @@ fn open_quic(common: &Common) -> Result<QuicListener, StartError> {
         receive_bytes_max: common.pool.budget().limit() / UNREAD_DIVISOR,
         datagrams: config.quic.datagrams(),
     };
-    let listener = QuicListener::bind(settings, &ListenerTls::new(&tls)?, common.admission.clone());
+    let listener = QuicListener::bind(settings, tls, common.admission.clone());
     listener.map_err(|source| StartError::Listen {
         address: common.kafka,
         source,
@@ -770,20 +791,14 @@ fn report_udp_buffers() {
 
 fn open_peers(common: &Common) -> Result<Peers, StartError> {
     let config = &common.config;
-    let trust = Trust::read(&config.tls.ca)?;
-    let credentials = Credentials::read(&config.tls.certificate, &config.tls.key)?;
-    let tls = PeerTls::new(&trust, &credentials)?;
-    check_certificate(common, &tls.identity())?;
+    let tls = common.first_certificates.peer.clone();
     let peers = config
         .cluster
         .nodes
         .iter()
         .map(|node| {
-            let id = highwater_net::NodeId::new(node.id);
             Ok(Peer {
-                node: id.ok_or_else(|| {
-                    StartError::Membership(format!("`cluster.nodes`: {} is no node id", node.id))
-                })?,
+                node: node_id(node.id)?,
                 incarnation: Some(incarnation(&node.incarnation)?),
                 address: node.peer,
             })
@@ -806,17 +821,17 @@ fn open_peers(common: &Common) -> Result<Peers, StartError> {
     Ok(Peers::new(endpoint, transport, events))
 }
 
-/// A certificate of another node would be refused by every peer; better to say so here.
-fn check_certificate(common: &Common, certified: &NodeIdentity) -> Result<(), StartError> {
-    let identity = common.directory.identity();
-    let same = certified.node.get() == identity.node.0
-        && certified.cluster.to_bytes() == identity.cluster.0
-        && certified.incarnation.to_bytes() == identity.incarnation.0;
-    if same {
-        return Ok(());
-    }
-    Err(StartError::Membership(format!(
-        "{} is the certificate of {certified}, not of this data directory's node",
-        common.config.tls.certificate.display()
-    )))
+fn node_id(id: u32) -> Result<highwater_net::NodeId, StartError> {
+    highwater_net::NodeId::new(id)
+        .ok_or_else(|| StartError::Membership(format!("`cluster.nodes`: {id} is no node id")))
+}
+
+/// Who a data directory is, as certificates say it.
+fn node_identity(directory: &Directory) -> Result<NodeIdentity, StartError> {
+    let identity = directory.identity();
+    Ok(NodeIdentity {
+        cluster: ClusterId::from_bytes(identity.cluster.0),
+        node: node_id(identity.node.0)?,
+        incarnation: Incarnation::from_bytes(identity.incarnation.0),
+    })
 }

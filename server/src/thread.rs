@@ -22,11 +22,12 @@ use highwater_engine::{
     Ticket, Turn,
 };
 use highwater_log::storage::Storage;
+use highwater_net::ListenerTls;
 use highwater_net::kafka::{Admission, QuicListener, TcpAcceptor};
 use highwater_record::{Buffer, TopicPartition};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::yield_now;
 
 use crate::bulk::BulkSender;
@@ -212,9 +213,21 @@ impl<S: Storage + 'static> Thread<S> {
         });
     }
 
-    /// Takes in clients over QUIC for ever.
-    pub(crate) async fn accept_quic(self: Rc<Self>, mut listener: QuicListener) {
-        while let Some(stream) = listener.accept().await {
+    /// Takes in clients over QUIC for ever, with the newest certificate of `tls`.
+    pub(crate) async fn accept_quic(
+        self: Rc<Self>,
+        mut listener: QuicListener,
+        mut tls: watch::Receiver<ListenerTls>,
+    ) {
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                Ok(()) = tls.changed() => {
+                    listener.replace_tls(&tls.borrow());
+                    continue;
+                }
+            };
+            let Some(stream) = accepted else { return };
             let thread = self.clone();
             tokio::task::spawn_local(async move {
                 let terms = thread.terms.clone();

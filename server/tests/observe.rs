@@ -4,10 +4,13 @@
 mod common;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::time::{Duration, UNIX_EPOCH};
 
 use highwater::config::{Config, Layers};
 use highwater::setup::{CONFIG_FILE, make_cluster};
 use highwater::{NewRecord, Node, NodeError, Offset, StartError, TopicPartition};
+use highwater_net::kafka::QuicDialer;
+use highwater_net::{ClientTls, ClusterCa, Credentials, Datagrams, PeerTls, Trust};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -171,4 +174,70 @@ async fn files_are_as_large_as_the_node_says_where_their_topic_does_not() {
         running.node.append(&partition, &[record]).await.unwrap();
     }
     assert!(std::fs::read_dir(files).unwrap().count() >= 13);
+}
+
+/// Whether a client over QUIC that trusts so finds a node under that name.
+async fn is_known_as(config: &Config, trust: &Trust, name: &str) -> bool {
+    let dialer = QuicDialer::new(ClientTls::new(trust).unwrap(), Datagrams::default());
+    dialer.connect(config.listen.kafka, name).await.is_ok()
+}
+
+/// Replaces all files by those of another authority. Gives when the first ends, as the node's gauge does.
+fn certify(config: &Config, ca: &ClusterCa, name: &str) -> u64 {
+    let tls = &config.tls;
+    let old = Credentials::read(&tls.certificate, &tls.key).unwrap();
+    let identity = PeerTls::new(&ca.trust(), &old).unwrap().identity();
+    for path in [
+        &tls.certificate,
+        &tls.key,
+        &tls.client_certificate,
+        &tls.client_key,
+    ] {
+        std::fs::remove_file(path).unwrap();
+    }
+    std::fs::write(&tls.ca, ca.certificate_pem()).unwrap();
+    let node = ca.issue_node(&identity).unwrap();
+    node.write(&tls.certificate, &tls.key).unwrap();
+    let listener = ca.issue_listener(&[name]).unwrap();
+    listener
+        .write(&tls.client_certificate, &tls.client_key)
+        .unwrap();
+    let end = node.valid_until().unwrap();
+    end.duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
+
+#[tokio::test]
+async fn x16_certificates_are_replaced_without_a_restart() {
+    let folder = TempDir::new().unwrap();
+    let mut plan = common::plan(2);
+    plan.advertised_hosts = vec!["old.example".to_owned()];
+    let nodes = make_cluster(folder.path(), &plan).unwrap();
+    let [first, second] = [0, 1].map(|it| config(&nodes[it].join(CONFIG_FILE), 1));
+    let old = ClusterCa::read(&first.tls.ca, &folder.path().join("ca.key")).unwrap();
+    let node = Node::start(first.clone()).unwrap();
+    assert!(is_known_as(&first, &old.trust(), "old.example").await);
+
+    let new = ClusterCa::generate(old.cluster()).unwrap();
+    let before = node.counters().await.unwrap().certificate_expiry_seconds;
+    // Dates are in whole seconds.
+    while certify(&second, &new, "new.example") == before {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let expiry = certify(&first, &new, "new.example");
+    let _peer = Node::start(second).unwrap();
+    let is_taken = async {
+        while node.counters().await.unwrap().peer_sessions == 0
+            || !is_known_as(&first, &new.trust(), "new.example").await
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), is_taken)
+        .await
+        .unwrap();
+    assert!(!is_known_as(&first, &old.trust(), "old.example").await);
+    assert_eq!(
+        node.counters().await.unwrap().certificate_expiry_seconds,
+        expiry
+    );
 }

@@ -5,6 +5,7 @@
 
 distance: one partition, with round trips of 2, 20 and 80 ms between nodes; the client is near all of them.
 loss: the same with 1 and 20 ms, and one in a hundred packets between nodes is lost.
+rival: 20 ms, and the leader's way out carries 40 MB/s, with a queue of 2 or 20 ms: alone, and beside a stream of TCP with CUBIC.
 disk: each node's takes 100 MB/s, and then that of one 5. Needs the cgroup blkio (version 1).
 processor: one node gets a twentieth of one. Needs the cgroup cpu (version 1).
 link: a node has missed 30 MB, and is sent them at 5 MB/s.
@@ -20,22 +21,26 @@ import math
 import os
 import pathlib
 import random
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 
 from network import NODES, Kind, Network, Site
 from peers import say
-from processes import Failed, Servers, run, said_in_a_line
+from processes import Failed, Servers, run, said_in_a_line, wait_for
 from report import Spread, aligned
 from run import ROOT
 from scale import own_bytes
-from wires import Wires, make_device
+from wires import Bottleneck, Wires, make_device
 
 MTU = 1_500
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
 # A producer cannot send such records to another node.
 KEYED = ["--keys", 10_000]
+# So little that a slow link has taken it before the producers' patience ends.
+MODEST = ["--producers", 4, "--batch-bytes", 1 << 19, "--memory-bytes", 2 << 20]
+STREAM = pathlib.Path(__file__).with_name("stream.py")
 CATCH_UP_PATIENCE_S = 30
 
 Figures = Iterator[tuple[str, float]]
@@ -46,6 +51,7 @@ class WideNetwork(Network):
 
     def __init__(self, round_trip_ms: float, lost: float):
         self.delay, self.lost, self.stack = round_trip_ms / 2e3, lost, contextlib.ExitStack()
+        self.ways_out: dict[str, Bottleneck] = {}
         super().__init__(f"highwater-{os.getpid()}", MTU)
 
     def _make(self, mtu: int) -> None:
@@ -60,10 +66,11 @@ class WideNetwork(Network):
         wires = Wires(devices, self._delay)
         self.stack.callback(wires.close)
 
-    def _delay(self, *ends: str) -> float | None:
-        if self.address(NODES) in ends:
+    def _delay(self, source: str, destination: str, size: int) -> float | None:
+        if self.address(NODES) in (source, destination):
             return 0
-        return None if random.random() < self.lost else self.delay
+        wait = self.ways_out[source].wait(time.monotonic(), size) if source in self.ways_out else 0
+        return None if wait is None or random.random() < self.lost else wait + self.delay
 
     def remove(self) -> None:
         self.stack.close()
@@ -87,6 +94,10 @@ def produce(site: Site, warm_up: float, seconds: float, *words) -> dict:
     return json.loads(said.splitlines()[-1])
 
 
+def partition_status(site: Site) -> dict:
+    return json.loads(site.client("status").splitlines()[-1])
+
+
 def distance(options: argparse.Namespace) -> Figures:
     for ms in (2, 20, 80):
         with cluster(options, ms, partitions=1) as site:
@@ -101,8 +112,25 @@ def distance(options: argparse.Namespace) -> Figures:
 def loss(options: argparse.Namespace) -> Figures:
     for ms in (1, 20):
         with cluster(options, ms, partitions=1, lost=0.01) as site:
-            report = produce(site, 3, 3, "--producers", 4, "--batch-bytes", 1 << 19, "--memory-bytes", 2 << 20)
+            report = produce(site, 10, 5, *MODEST)
             yield f"{ms} ms: MB/s", report["bytes_per_second"] / 1e6
+
+
+def rival(options: argparse.Namespace) -> Figures:
+    for queue_ms in (2, 20):
+        with cluster(options, 20, partitions=1) as site, Servers() as stream:
+            produce(site, 0, 1, "--rate", 100)
+            network, leader = site.network, partition_status(site)["leader"]
+            way = network.ways_out[network.address(leader)] = Bottleneck(40e6, queue_ms / 1e3)
+            name, other = f"queue of {queue_ms} ms", (leader + 1) % NODES
+            yield f"{name}, alone: MB/s", produce(site, 3, 5, *MODEST)["bytes_per_second"] / 1e6
+            yield f"{name}, alone: % dropped", 100 * way.dropped / way.offered
+            stream.start([*network.within(other), sys.executable, STREAM], site.folder / "sink.log")
+            wait_for("the rival", lambda: stream.have_printed("listening"))
+            stream.start([*network.within(leader), sys.executable, STREAM, network.address(other)],
+                         site.folder / "source.log")
+            yield f"{name}, both: MB/s", produce(site, 0, 15, *MODEST)["bytes_per_second"] / 1e6
+            yield f"{name}, both: the rival's MB/s", float(stream.all[0].printed().split()[-1]) / 1e6
 
 
 @contextlib.contextmanager
@@ -166,8 +194,7 @@ def processor(options: argparse.Namespace) -> Figures:
 
 
 def has_caught_up(site: Site) -> bool:
-    partition = json.loads(site.client("status").splitlines()[-1])
-    return (partition["lag"] or {}).get(str(NODES - 1)) == 0
+    return (partition_status(site)["lag"] or {}).get(str(NODES - 1)) == 0
 
 
 def catch_up(site: Site) -> float:
@@ -224,4 +251,4 @@ def main(description: str, *cases: Callable[[argparse.Namespace], Figures]) -> N
 
 
 if __name__ == "__main__":
-    main(__doc__, distance, loss, disk, processor, link)
+    main(__doc__, distance, loss, rival, disk, processor, link)

@@ -31,11 +31,29 @@ def make_device(name: str) -> int:
     return device
 
 
-class Wires:
-    """Joins devices, given by their addresses. A packet takes `delay(source, destination)` seconds, or is lost
-    if that gives none. The senders' windows bound what is on its way."""
+class Bottleneck:
+    """Carries so many bytes a second, and drops what would have to wait for more than `queue_s`."""
 
-    def __init__(self, devices: dict[str, int], delay: Callable[[str, str], float | None]):
+    def __init__(self, bytes_per_second: float, queue_s: float):
+        self.bytes_per_second, self.queue_s = bytes_per_second, queue_s
+        self.free_at, self.offered, self.dropped = 0.0, 0, 0
+
+    def wait(self, now: float, size: int) -> float | None:
+        """For how many seconds a packet is queued; none if it is dropped."""
+        self.offered += size
+        wait = max(self.free_at - now, 0)
+        if wait > self.queue_s:
+            self.dropped += size
+            return None
+        self.free_at = now + wait + size / self.bytes_per_second
+        return wait
+
+
+class Wires:
+    """Joins devices, given by their addresses. A packet takes `delay(source, destination, bytes)` seconds, or is
+    lost if that gives none. The senders' windows bound what is on its way."""
+
+    def __init__(self, devices: dict[str, int], delay: Callable[[str, str, int], float | None]):
         self.devices, self.delay = devices, delay
         self.is_ending = False
         self.thread = threading.Thread(target=self._carry, daemon=True)
@@ -53,7 +71,9 @@ class Wires:
             for device in select.select(addresses, [], [], max(wait, 0))[0]:
                 packet = os.read(device, PACKET_BYTES_MAX)
                 destination = socket.inet_ntoa(packet[DESTINATION])
-                if destination in self.devices and (delay := self.delay(addresses[device], destination)) is not None:
+                if destination not in self.devices:
+                    continue
+                if (delay := self.delay(addresses[device], destination, len(packet))) is not None:
                     due = time.monotonic() + delay
                     heapq.heappush(under_way, (due, next(order), self.devices[destination], packet))
             while under_way and under_way[0][0] <= time.monotonic():

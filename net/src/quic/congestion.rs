@@ -8,6 +8,8 @@
 //!   (RFC 5681, section 3.1).
 //! - Those that keep an idle connection alive while the network is away. Less is on its way then than
 //!   the smallest window allows (RFC 9002, section 7.2), so no cut would take load off the path.
+//!
+//! A third kind are those that a path loses whatever its load: `noise.rs`.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -19,17 +21,23 @@ use quinn_proto::congestion::{
 };
 
 use super::INITIAL_DATAGRAM_BYTES;
+use super::noise::Noise;
 
 /// What may be on its way however much is lost, in bytes.
 const WINDOW_MIN: u64 = 2 * INITIAL_DATAGRAM_BYTES as u64;
 
 /// Makes the controller of each connection.
-pub(super) struct Congestion(pub(super) Arc<CubicConfig>);
+pub(super) struct Congestion {
+    pub(super) cubic: Arc<CubicConfig>,
+    /// Whether the path may lose packets by itself. On loopback only a full socket does.
+    pub(super) has_noise: bool,
+}
 
 impl ControllerFactory for Congestion {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         Box::new(Filtered {
-            cubic: Cubic::new(self.0.clone(), now, current_mtu),
+            cubic: Cubic::new(self.cubic.clone(), now, current_mtu),
+            noise: self.has_noise.then(Noise::new),
             first_heard: None,
             acked_bytes: 0,
             is_idle: false,
@@ -40,6 +48,7 @@ impl ControllerFactory for Congestion {
 #[derive(Clone)]
 struct Filtered {
     cubic: Cubic,
+    noise: Option<Noise>,
     /// When the first acknowledgement came.
     first_heard: Option<Instant>,
     /// By the acknowledgement that is being read.
@@ -62,6 +71,9 @@ impl Controller for Filtered {
         rtt: &RttEstimator,
     ) {
         self.acked_bytes += bytes;
+        if let Some(noise) = &mut self.noise {
+            noise.handle_ack(now, sent, bytes);
+        }
         self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
     }
 
@@ -75,7 +87,14 @@ impl Controller for Filtered {
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, persists: bool, bytes: u64) {
         let was_dialling = self.first_heard.is_none_or(|heard| sent < heard);
-        if !was_dialling && !self.is_idle {
+        // Without bytes it is a router that says so (ECN).
+        let is_certain = persists || bytes == 0;
+        let is_noise = !is_certain
+            && self
+                .noise
+                .as_mut()
+                .is_some_and(|it| it.excuses(sent, bytes));
+        if !was_dialling && !self.is_idle && !is_noise {
             self.cubic.on_congestion_event(now, sent, persists, bytes);
         }
     }
@@ -102,5 +121,30 @@ impl Controller for Filtered {
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_routers_mark_and_an_outage_are_no_noise() {
+        for (persists, bytes, is_cut) in
+            [(false, 1_200, false), (false, 0, true), (true, 1_200, true)]
+        {
+            let now = Instant::now();
+            let mut noise = Noise::new();
+            noise.handle_ack(now, now, 1_200);
+            let mut filtered = Filtered {
+                cubic: Cubic::new(Arc::default(), now, 1_200),
+                noise: Some(noise),
+                first_heard: Some(now),
+                acked_bytes: 0,
+                is_idle: false,
+            };
+            filtered.on_congestion_event(now, now, persists, bytes);
+            assert_eq!(filtered.window() < filtered.initial_window(), is_cut);
+        }
     }
 }

@@ -8,6 +8,7 @@
 mod congestion;
 mod connection;
 mod endpoint;
+mod noise;
 mod socket;
 mod stream;
 #[cfg(test)]
@@ -147,7 +148,10 @@ impl Path {
         if self == Path::Loopback {
             cubic.initial_window(LOOPBACK_INITIAL_WINDOW);
         }
-        Congestion(Arc::new(cubic))
+        Congestion {
+            cubic: Arc::new(cubic),
+            has_noise: self != Path::Loopback,
+        }
     }
 
     fn datagram_bytes_max(self) -> u16 {

@@ -248,7 +248,7 @@ async fn is_in_slow_start_after_loss(end: &Connection) -> bool {
 
 #[tokio::test]
 async fn dialling_a_node_before_it_is_up_does_not_end_slow_start() {
-    let pair = Pair::new(ETHERNET);
+    let pair = Pair::new(Path::Loopback);
     let (_server, client, _) = lossy(&pair, 6).await;
     assert!(is_in_slow_start_after_loss(&client).await);
 }
@@ -256,7 +256,8 @@ async fn dialling_a_node_before_it_is_up_does_not_end_slow_start() {
 #[tokio::test]
 async fn an_outage_ends_slow_start_only_where_much_was_on_its_way() {
     for (bytes, goes_on) in [(1, true), (5_000, false), (1 << 20, false)] {
-        let pair = Pair::new(ETHERNET);
+        // Elsewhere so short a one may pass for noise.
+        let pair = Pair::new(Path::Loopback);
         let (_server, client, to_lose) = lossy(&pair, 0).await;
         let (mut send, _receive) = client.open_bi().await.unwrap();
         to_lose.store(6, Relaxed);

@@ -307,7 +307,7 @@ pub async fn run(
         // Twice as long as a run: new blocks are slower, and that would run out of written ones.
         let warm_up = 2 * shape.warm_up + suite.duration;
         let filling = Shape { warm_up, ..shape };
-        measured.run(filling, Goal::Produce).await?;
+        measured.run(filling, Goal::Fill).await?;
     }
     measured.throughput(shape, nodes, &mut show).await?;
     for &rate in &suite.rates {
@@ -336,6 +336,8 @@ struct Measured<'a> {
 /// What a run is to measure.
 #[derive(Debug, Clone, Copy)]
 enum Goal {
+    /// Nothing: it leaves files to the next. With retention it would write the same few over and over.
+    Fill,
     /// How much is acknowledged.
     Produce,
     /// That, and how fast it is read back.
@@ -405,7 +407,7 @@ impl Measured<'_> {
             .await?;
         let rate = match goal {
             Goal::Latency { rate } => Some(rate),
-            Goal::Produce | Goal::ProduceAndConsume => None,
+            Goal::Fill | Goal::Produce | Goal::ProduceAndConsume => None,
         };
         let load = self.load(topic.clone(), shape, rate);
         let probe = rate.map(|_| DiskProbe::start(self.folder)).transpose()?;
@@ -414,7 +416,7 @@ impl Measured<'_> {
         let stolen = steal.share()?;
         let disk = probe.map(DiskProbe::end).transpose()?;
         let consumed = match goal {
-            Goal::Produce | Goal::Latency { .. } => None,
+            Goal::Fill | Goal::Produce | Goal::Latency { .. } => None,
             Goal::ProduceAndConsume => {
                 let load = ConsumeLoad {
                     topic: topic.clone(),

@@ -93,6 +93,10 @@ fn write(folder: PathBuf, first: &Sender<()>, ended: &Receiver<()>) -> Result<La
         due_at = start + due(number, RATE);
         let wait = due_at.saturating_duration_since(Instant::now());
         if ended.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
+            // Or a stall at the end would count once, however long it was.
+            let lasted = start.elapsed();
+            let overdue = (number..).map_while(|it| lasted.checked_sub(due(it, RATE)));
+            overdue.for_each(|waited| latencies.record(waited));
             return Ok(latencies);
         }
     }

@@ -37,7 +37,7 @@ pub(crate) fn start(config: Config) -> Result<Node, Failure> {
 
 /// Raises the soft limit of open files to the hard one. It is often 1,024, for the sake of programs
 /// that use select(2); connections and the logs of partitions take more.
-fn allow_files() {
+pub(crate) fn allow_files() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use super::{Figure, Suite};
 use crate::limits::disk::{self, Limit, SIZES};
 use crate::limits::{Limits, RUNS_MIN, link};
-use crate::pipeline::{Files, PipelineLoad};
+use crate::pipeline::{Files, PeerTransport, PipelineLoad};
 
 /// How long a run takes: thousands of writes of 4 KiB, each synced.
 const RUN: Duration = Duration::from_millis(500);
@@ -132,7 +132,9 @@ pub(super) fn pipeline_load(suite: &Suite) -> PipelineLoad {
         duration: suite.duration,
         files: suite.files,
         peer_transport: suite.peer_transport,
-        datagram_bytes: suite.datagram_bytes,
+        datagram_bytes: suite
+            .datagram_bytes
+            .filter(|_| suite.peer_transport == PeerTransport::Quic),
         progress: Arc::clone(&suite.progress),
         ..PipelineLoad::default()
     }

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::conditions::SYNCED_ON_A_QUORUM;
 use super::pipeline::{FilesName, NODE_WORDS, PeerTransportName, files_text, pipeline_text};
 use super::progress::Bar;
-use super::{broken, limits, milliseconds, print_durability, seconds, spread_text};
+use super::{broken, limits, milliseconds, print_durability, seconds, some_seconds, spread_text};
 use crate::cluster::{DATAGRAM_BYTES, TransportName};
 use crate::exit::Failure;
 use crate::print::Printer;
@@ -66,7 +66,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     runs: Option<u16>,
     /// How long each run is counted, in seconds [default: 3, or 5].
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", value_parser = some_seconds)]
     seconds: Option<f64>,
     /// How long nothing is counted before [default: 1, or 2].
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]

@@ -18,8 +18,9 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::limits::in_scratch;
 use super::progress::Bar;
-use super::{broken, megabytes, print_durability, seconds, spread_text, with_kind};
+use super::{broken, megabytes, print_durability, seconds, some_seconds, spread_text, with_kind};
 use crate::exit::Failure;
 use crate::print::Printer;
 
@@ -56,12 +57,6 @@ pub(super) struct Arguments {
     /// How long the node is loaded before, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = seconds)]
     warm_up: f64,
-}
-
-fn some_seconds(text: &str) -> Result<f64, String> {
-    const LEAST: f64 = 0.001;
-    let valid = Some(seconds(text)?).filter(|it| *it >= LEAST);
-    valid.ok_or_else(|| "a millisecond at least".to_owned())
 }
 
 /// What the node did while it counted.
@@ -109,7 +104,8 @@ impl Arguments {
     async fn turns(&self, progress: &Arc<Progress>) -> Result<Report> {
         let mut turns = Vec::new();
         for _ in 0..self.runs {
-            let disk = disk::large_writes(&self.dir, Duration::from_secs_f64(self.seconds))?;
+            let time = Duration::from_secs_f64(self.seconds);
+            let disk = in_scratch(&self.dir, move |dir| disk::large_writes(dir, time)).await?;
             let site = Site::start(&self.dir)?;
             turns.push((self.load(&site.node, progress).await?, megabytes(disk)));
         }

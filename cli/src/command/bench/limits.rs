@@ -9,7 +9,8 @@ use highwater_bench::pipeline;
 use serde_json::{Value, json};
 
 use super::pipeline::PipelineArguments;
-use super::{broken, interruptible, print_durability, seconds, spread_text};
+use super::{broken, interruptible, print_durability, some_seconds, spread_text};
+use crate::cluster::DATAGRAM_BYTES;
 use crate::exit::Failure;
 use crate::print::Printer;
 
@@ -63,7 +64,7 @@ enum Action {
     Quic {
         /// The largest UDP payload, in bytes; may be repeated [default: 1452, as on Ethernet, and what
         /// loopback takes].
-        #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u16).range(1200..))]
+        #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u16).range(DATAGRAM_BYTES))]
         datagram_bytes: Vec<u16>,
         #[command(flatten)]
         runs: Runs,
@@ -87,7 +88,7 @@ struct Runs {
     #[arg(long, value_name = "N", default_value_t = RUNS_MIN)]
     runs: usize,
     /// How long a run takes at most, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = RUN.as_secs_f64(), value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = RUN.as_secs_f64(), value_parser = some_seconds)]
     run_seconds: f64,
 }
 
@@ -103,12 +104,12 @@ impl Runs {
 impl Arguments {
     pub(super) fn run(self, printer: Printer) -> Result<(), Failure> {
         let Some(action) = self.action else {
-            return print_all(self.dir.as_deref(), &self.runs.limits(), printer);
+            return interruptible(print_all(self.dir.as_deref(), self.runs.limits(), printer));
         };
         match action {
             Action::Disk { dir, runs } => {
                 print_durability(SYNCED, printer)?;
-                print_disk(&dir, &runs.limits(), printer)
+                interruptible(print_disk(&dir, runs.limits(), printer))
             }
             Action::Copy(runs) => print_alone(runs.limits(), print_copy, printer),
             Action::Crc(runs) => print_alone(runs.limits(), print_sums, printer),
@@ -122,7 +123,7 @@ impl Arguments {
                     false => datagram_bytes,
                 };
                 print_durability(NONE, printer)?;
-                print_quic(&datagrams, &runs.limits(), printer)
+                interruptible(print_quic(&datagrams, &runs.limits(), printer))
             }
             Action::Pipeline(arguments) => arguments.run(printer),
             Action::PipelineNode => pipeline::run_node().map_err(|error| broken(&error)),
@@ -131,21 +132,38 @@ impl Arguments {
 }
 
 /// All that need no processes; the disk too, where there is a folder on it.
-fn print_all(dir: Option<&Path>, limits: &Limits, printer: Printer) -> Result<(), Failure> {
+async fn print_all(dir: Option<&Path>, limits: Limits, printer: Printer) -> Result<(), Failure> {
     match dir {
         Some(dir) => {
             print_durability(SYNCED, printer)?;
-            print_disk(dir, limits, printer)?;
+            print_disk(dir, limits, printer).await?;
         }
         None => {
             print_durability(NONE, printer)?;
             printer.line(|| NO_DISK.to_owned(), || passed_over(NO_DISK))?;
         }
     }
-    print_copy(limits, printer)?;
-    print_sums(limits, printer)?;
-    print_tcp(limits, printer)?;
-    print_quic(&link::DATAGRAMS, limits, printer)
+    for print in [print_copy, print_sums, print_tcp] {
+        aside(move || print(&limits, printer)).await?;
+    }
+    print_quic(&link::DATAGRAMS, &limits, printer).await
+}
+
+/// Does what blocks on another thread, so that Ctrl-C is heard meanwhile.
+async fn aside<T: Send + 'static>(blocks: impl FnOnce() -> T + Send + 'static) -> T {
+    let done = tokio::task::spawn_blocking(blocks).await;
+    done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+/// The same with a scratch directory in `dir`, which is removed also if this is not awaited to its end.
+pub(super) async fn in_scratch<T: Send + 'static>(
+    dir: &Path,
+    measure: impl FnOnce(&Path) -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    let scratch = disk::scratch(dir)?;
+    let path = scratch.path().to_owned();
+    crate::interrupt::remove_if_killed(&path);
+    aside(move || measure(&path)).await
 }
 
 fn print_alone(
@@ -157,12 +175,14 @@ fn print_alone(
     print(&limits, printer)
 }
 
-fn print_disk(dir: &Path, limits: &Limits, printer: Printer) -> Result<(), Failure> {
-    let measured = disk::measure(dir, limits, |limit| match limit {
-        Ok(limit) => printer.line_while_read(|| disk_text(&limit), || json!(limit)),
-        Err(reason) => printer.line_while_read(|| reason.clone(), || passed_over(&reason)),
+async fn print_disk(dir: &Path, limits: Limits, printer: Printer) -> Result<(), Failure> {
+    let measured = in_scratch(dir, move |dir| {
+        disk::measure(dir, &limits, |limit| match limit {
+            Ok(limit) => printer.line_while_read(|| disk_text(&limit), || json!(limit)),
+            Err(reason) => printer.line_while_read(|| reason.clone(), || passed_over(&reason)),
+        })
     });
-    measured.map_err(|error| broken(&error))
+    measured.await.map_err(|error| broken(&error))
 }
 
 /// What is not measured is named.
@@ -188,13 +208,11 @@ fn print_tcp(limits: &Limits, printer: Printer) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_quic(datagrams: &[u16], limits: &Limits, printer: Printer) -> Result<(), Failure> {
-    interruptible(async {
-        for &bytes in datagrams {
-            print_ceiling(link::quic(limits, bytes).await, printer)?;
-        }
-        Ok(())
-    })
+async fn print_quic(datagrams: &[u16], limits: &Limits, printer: Printer) -> Result<(), Failure> {
+    for &bytes in datagrams {
+        print_ceiling(link::quic(limits, bytes).await, printer)?;
+    }
+    Ok(())
 }
 
 pub(super) fn print_ceiling(

@@ -274,6 +274,12 @@ fn seconds(text: &str) -> Result<f64, String> {
     }
 }
 
+fn some_seconds(text: &str) -> Result<f64, String> {
+    const LEAST: f64 = 0.001;
+    let valid = Some(seconds(text)?).filter(|it| *it >= LEAST);
+    valid.ok_or_else(|| "a millisecond at least".to_owned())
+}
+
 fn milliseconds(text: &str) -> Result<f64, String> {
     const LONGEST: f64 = 86_400_000.0;
     let valid = text.parse().ok().filter(|it| (0.0..=LONGEST).contains(it));
@@ -287,6 +293,8 @@ impl Arguments {
     /// When the disk or the cluster does not let it.
     pub(crate) fn run(self, printer: &Printer) -> Result<(), Failure> {
         let printer = *printer;
+        // The bare path, too, has files open for each partition.
+        crate::nodes::allow_files();
         match self.action {
             Action::Limits(arguments) => arguments.run(printer),
             Action::Cluster(arguments) => interruptible(arguments.run(printer)),

@@ -99,7 +99,7 @@ pub const OPTIONS: &[OptionDoc] = &[
     OptionDoc {
         key: "listen.advertised_host",
         text: "The host that clients are told in metadata; empty: the address of \
-               `listen.kafka`. \
+               `listen.kafka`, which must not be 0.0.0.0 or :: then. \
                Clients over QUIC need it in `tls.client_certificate`: see `highwater init --advertise`.",
     },
     OptionDoc {

@@ -15,7 +15,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// How long to wait for an answer before asking again what may be asked twice.
 const LOST_AFTER: Duration = Duration::from_secs(2);
 
-/// How many questions wait at most.
+/// With how many questions waiting a client's request is refused.
 const ASKS_MAX: usize = 4_096;
 
 /// How many bytes of clients' requests wait at most. Decoded they take ten times that, beside the budget.
@@ -102,7 +102,9 @@ impl Asks {
             What::Request(frame) => frame.len(),
             What::Register(_) | What::ProducerIds => 0,
         });
-        if self.asked.len() == ASKS_MAX || bytes.sum::<usize>() > REQUEST_BYTES_MAX {
+        // Of the others a desk has one each, and clients must not keep its node from joining.
+        let is_full = self.asked.len() >= ASKS_MAX && matches!(what, What::Request(_));
+        if is_full || bytes.sum::<usize>() > REQUEST_BYTES_MAX {
             return None;
         }
         self.last += 1;
@@ -361,17 +363,12 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_questions_is_bounded() {
+    fn the_number_of_requests_is_bounded_and_keeps_no_other_question_out() {
         let mut asks = Asks::new(1);
-        for _ in 0..ASKS_MAX {
-            assert!(
-                asks.ask(ms(0), What::ProducerIds, Repeat::Harmless, ms(1))
-                    .is_some()
-            );
-        }
-        assert!(
-            asks.ask(ms(0), What::ProducerIds, Repeat::Harmless, ms(1))
-                .is_none()
-        );
+        let mut is_taken = |what| asks.ask(ms(0), what, Repeat::Never, ms(1)).is_some();
+        let request = || What::Request(Buffer::new());
+        assert!((0..ASKS_MAX).all(|_| is_taken(request())));
+        let taken = [request(), What::ProducerIds, request()].map(is_taken);
+        assert_eq!(taken, [false, true, false]);
     }
 }

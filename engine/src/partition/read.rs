@@ -223,8 +223,11 @@ impl Partition {
         let has_all = self.take_batches(gather, entries);
         let new = &mut gather.spans[before..];
         gather.promised = None;
-        if let Some(charge) = charge_held(budget, heap_bytes(new.iter().map(|it| it.len()))) {
-            new[0] = with_charge(new[0].clone().into(), charge).into();
+        // The answer copies the smallest if any, and is charged for that: then this charge ends.
+        if let Some(charge) = charge_held(budget, heap_bytes(new.iter().map(|it| it.len())))
+            && let Some(smallest) = new.iter_mut().min_by_key(|it| it.len())
+        {
+            *smallest = with_charge(smallest.clone().into(), charge).into();
         }
         has_all
     }

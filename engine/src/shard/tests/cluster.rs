@@ -382,6 +382,11 @@ impl Cluster {
         self.answers.get(&ticket).cloned()
     }
 
+    /// Lets go of the memory that they hold.
+    pub(super) fn forget_answers(&mut self) {
+        self.answers.clear();
+    }
+
     /// Asks, and waits a while for the answer.
     pub(super) fn ask(&mut self, number: u32, op: Op) -> Option<OpResult> {
         let ticket = self.submit(number, op);

@@ -125,8 +125,13 @@ fn a_read_that_gives_way_to_writes_does_not_wait_for_housekeeping() {
 #[test]
 fn f75_many_small_batches_are_charged_while_they_are_held() {
     let mut cluster = Cluster::new(1);
+    cluster.ask(1, produce(&"large".repeat(1_000)));
     (0..100).for_each(|_| _ = cluster.ask(1, produce("a")));
     let before = cluster.memory_used(1);
-    let _held = fetched(&mut cluster, 0, 1 << 20);
+    let mut held = fetched(&mut cluster, 0, 1 << 20);
+    cluster.forget_answers();
     assert!(cluster.memory_used(1) > before + 100 * 128);
+    // As an answer does, which has copied the small ones.
+    held.spans.truncate(1);
+    assert_eq!(cluster.memory_used(1), before);
 }

@@ -20,7 +20,7 @@ use highwater_record::{Buffer, LeaderEpoch, Offset};
 
 use super::errors::code_of_fetch;
 use super::handler::{Context, Handler, Named, Step};
-use crate::memory::left_for_clients;
+use crate::memory::{UNCHARGED_BYTES_MAX, left_for_clients};
 use crate::ops::{Fetch, Fetched, GroupId, Op, OpError, OpResult, Outcome, ReadFrom};
 
 /// The most bytes of batches in a response, whatever the client asks for (RULES.md 6.2).
@@ -35,6 +35,12 @@ const RESPONSE_SHARE_MIN: usize = 1 << 20;
 
 /// No poll waits longer, whatever the client asks for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// How long a poll waits that had no memory for the records that are there. Nothing tells it when there is some.
+const STARVED_WAIT: Duration = Duration::from_millis(10);
+
+/// How often a poll that holds records, and waits for more, looks whether it is in others' way.
+const HOLDING_LOOK: Duration = Duration::from_millis(100);
 
 /// A Fetch request on its way.
 #[derive(Debug)]
@@ -226,7 +232,14 @@ impl FetchHandler {
             return self.finish();
         }
         self.watch(cx);
-        Step::Wait(None)
+        let now = cx.now.monotonic;
+        if self.bytes > UNCHARGED_BYTES_MAX {
+            return Step::Wait(Some(self.deadline.min(now + HOLDING_LOOK)));
+        }
+        if self.bytes == 0 && self.parts.iter().any(Part::is_cut_short) {
+            self.deadline = self.deadline.min(now + STARVED_WAIT);
+        }
+        Step::Wait(Some(self.deadline))
     }
 
     /// Whole batches seldom fill a limit. As in Kafka, what is there counts up to it, though less is sent: a
@@ -398,10 +411,7 @@ impl Handler for FetchHandler {
                 partitions.map(|partition| Part::new(&topic.name, partition, &mut named, cx)),
             );
         }
-        match self.go_on(cx) {
-            Step::Wait(_) => Step::Wait(Some(self.deadline)),
-            step => step,
-        }
+        self.go_on(cx)
     }
 
     fn handle_done(&mut self, place: usize, result: OpResult, cx: &mut Context<'_>) -> Step {

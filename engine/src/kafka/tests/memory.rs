@@ -51,6 +51,40 @@ fn a_poll_does_not_wait_for_its_minimum_with_the_last_of_the_memory() {
 }
 
 #[test]
+fn a_poll_that_waits_already_gives_up_what_it_holds_when_memory_runs_out() {
+    let mut bench = Bench::new(1);
+    let mut request = fetch(60_000, 1 << 20, &[0]);
+    request.min_bytes = 1 << 20;
+    bench.send(&request, 12, 1);
+    let (id, ..) = bench.asked()[0];
+    bench.answer(id, fetched(&[&[7; 10_000]], 1));
+    bench.pass(Duration::from_secs(1));
+    assert!(bench.response().is_none());
+    let _held = bench.budget.charge(left_for_clients(&bench.budget));
+    bench.pass(Duration::from_secs(1));
+    assert!(bench.response().is_some());
+}
+
+#[test]
+fn a_poll_that_had_no_memory_does_not_wait_for_further_records() {
+    for (high_watermark, waits) in [(0, true), (5, false)] {
+        let mut bench = Bench::new(1);
+        bench.send(&fetch(500, 1 << 20, &[0]), 12, 1);
+        let (id, ..) = bench.asked()[0];
+        let nothing = Fetched {
+            spans: Vec::new(),
+            next_offset: Offset::ZERO,
+            high_watermark: Offset(high_watermark),
+            log_start_offset: Offset::ZERO,
+        };
+        bench.answer(id, Ok(Outcome::Fetched(nothing)));
+        assert!(bench.response().is_none(), "its client would spin");
+        bench.pass(Duration::from_millis(10));
+        assert_eq!(bench.response().is_none(), waits);
+    }
+}
+
+#[test]
 fn f75_who_leaves_many_large_answers_lying_is_closed() {
     let keys = vec![StrBytes::from_string("k".repeat(30_000)); 400];
     let request = FindCoordinatorRequest::default().with_coordinator_keys(keys);

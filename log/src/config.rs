@@ -45,6 +45,9 @@ pub struct StoreConfig {
     /// How many groups' writes are under way at once, if the fastest of late has taken a millisecond or
     /// less; as many more as it has taken longer. Others wait in turn, and take along what comes meanwhile.
     pub writes_at_once: NonZeroU32,
+    /// No large write begins while more than so many bytes of them are under way. Large is a fortieth of this;
+    /// smaller ones pass those that wait. Above twice [`WRITE_BYTES_MAX`] the disk has three at least.
+    pub large_bytes_at_once: usize,
     /// Whether sealed files are read from mappings; otherwise by direct reads. A file of 16 MiB or
     /// more is read directly either way, except where it was [read in turn](crate::Store::read_in_turn) before.
     pub map_sealed: bool,
@@ -77,6 +80,7 @@ impl Default for StoreConfig {
             tail_cache_idle: None,
             in_place_bytes: 64 << 10,
             writes_at_once: const { NonZeroU32::new(32).unwrap() },
+            large_bytes_at_once: 10 << 20,
             map_sealed: false,
             replay_bytes_per_second: 128 << 20,
             open_files_max: 4_096,

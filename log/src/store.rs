@@ -110,8 +110,10 @@ pub struct Store<S> {
     open_files_at_most: usize,
     room: Room,
     writes_in_flight: u32,
+    /// Of those that are large.
+    large_bytes_in_flight: usize,
     /// Groups whose next write waits for those to be fewer, each once.
-    queued: VecDeque<GroupId>,
+    queued: VecDeque<queue::Queued>,
     write_rate: Rate,
     write_times: WriteTimes,
     /// When a write of a group was last begun.
@@ -205,7 +207,11 @@ struct SharedSync {
 #[derive(Debug)]
 enum Action {
     /// A group's write, and when it was begun.
-    Write(GroupId, Duration),
+    Write {
+        group: GroupId,
+        begun: Duration,
+        bytes: usize,
+    },
     /// A copy of a journal unit.
     Journal(usize),
     /// A step in the making of a group's next file.
@@ -599,7 +605,11 @@ impl<S: Storage> Store<S> {
 
     fn complete(&mut self, action: Action, result: Result<Output, StorageError>) {
         match action {
-            Action::Write(group, begun) => self.write_completed(group, begun, result),
+            Action::Write {
+                group,
+                begun,
+                bytes,
+            } => self.write_completed(group, begun, bytes, result),
             Action::Journal(copy) => self.journal_completed(copy, result),
             Action::Prepare(group, step) => self.prepare_completed(group, step, result),
             Action::Grow(group) => self.growth_completed(group, result),

@@ -9,11 +9,14 @@ use highwater_log::{GroupId, LogIndex, StoreConfig, WriteId};
 
 const GROUPS: [u64; 6] = [1, 2, 3, 4, 5, 6];
 
-/// It has two writes under way at once; each group has a file, and an entry in it.
+const LARGE_BYTES: usize = 40_000;
+
+/// It has two writes under way at once, and one of [`LARGE_BYTES`]; each group has a file, and an entry in it.
 fn node_on(disk: &MemoryDisk) -> Node {
     format(disk);
     let config = StoreConfig {
         writes_at_once: NonZeroU32::new(2).unwrap(),
+        large_bytes_at_once: LARGE_BYTES,
         ..config()
     };
     let (mut node, _) = open_with(MemoryStorage::new(disk), config).unwrap();
@@ -93,4 +96,29 @@ fn a_group_may_be_cut_or_go_while_it_waits() {
     for (group, last) in [(1, 2), (3, 1), (4, 0), (6, 2)] {
         assert_eq!(recovered.group(GroupId(group)).last.index, LogIndex(last));
     }
+}
+
+#[test]
+fn large_writes_take_turns_and_a_small_one_passes_them() {
+    let mut node = node_on(&MemoryDisk::new());
+    let large = |group| (group, node.append_sized(group, 1, LARGE_BYTES));
+    let mut writes = [1, 2, 3].map(GroupId).map(large).to_vec();
+    writes.push((GroupId(4), node.append_sized(GroupId(4), 1, 10)));
+    for through in [&[1, 4][..], &[1, 2, 4], &[1, 2, 3, 4]] {
+        node.turn();
+        assert_eq!(persisted(&node, &writes), through);
+    }
+}
+
+#[test]
+fn a_write_that_has_become_large_while_it_waited_passes_nobody() {
+    let mut node = node_on(&MemoryDisk::new());
+    let small = |group| (group, node.append_sized(group, 1, 10));
+    let writes = GROUPS.map(GroupId).map(small);
+    node.turn();
+    for group in [3, 4] {
+        node.append_sized(GroupId(group), 1, LARGE_BYTES);
+    }
+    node.turn();
+    assert_eq!(persisted(&node, &writes), [1, 2, 3, 5]);
 }

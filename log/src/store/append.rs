@@ -76,11 +76,24 @@ impl<S: Storage> Store<S> {
         self.counters.files_begun += u64::from(write.begin.is_some());
         let most = &mut self.counters.entries_per_write_max;
         *most = (*most).max(write.entries);
+        let (op, bytes) = (write.op(), write.bytes());
+        self.put_in_flight(group, op, bytes);
+    }
+
+    fn put_in_flight(&mut self, group: GroupId, op: Op, bytes: usize) {
         self.writes_in_flight += 1;
+        self.large_bytes_in_flight += self.large_bytes(bytes);
         let most = &mut self.counters.writes_in_flight_max;
         *most = (*most).max(u64::from(self.writes_in_flight));
-        let op = write.op();
-        self.submit(Action::Write(group, self.now), op);
+        let begun = self.now;
+        self.submit(
+            Action::Write {
+                group,
+                begun,
+                bytes,
+            },
+            op,
+        );
     }
 
     /// Lays what is staged out for the group's next write, as far as there is memory.
@@ -146,18 +159,19 @@ impl<S: Storage> Store<S> {
             .as_mut()
             .expect("a write waits to be tried again");
         write.again = false;
-        let op = write.op();
-        self.writes_in_flight += 1;
-        self.submit(Action::Write(group, self.now), op);
+        let (op, bytes) = (write.op(), write.bytes());
+        self.put_in_flight(group, op, bytes);
     }
 
     pub(super) fn write_completed(
         &mut self,
         group: GroupId,
         begun: Duration,
+        bytes: usize,
         result: Result<Output, StorageError>,
     ) {
         self.writes_in_flight -= 1;
+        self.large_bytes_in_flight -= self.large_bytes(bytes);
         self.write_times.add(self.now, self.now - begun);
         self.dirty.insert(group);
         match result {

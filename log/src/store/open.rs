@@ -135,6 +135,7 @@ impl<S: Storage> Store<S> {
             open_files_at_most: 0,
             room: Room::default(),
             writes_in_flight: 0,
+            large_bytes_in_flight: 0,
             queued: VecDeque::new(),
             write_rate: Rate::default(),
             write_times: WriteTimes::default(),

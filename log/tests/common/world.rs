@@ -74,6 +74,7 @@ impl World {
             tail_cache_idle: Some(Duration::from_millis(self.seed % 8 * 50)),
             in_place_bytes: self.rng.usize(0..20_000),
             writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..2)),
+            large_bytes_at_once: [0, 20_000, 10 << 20][(self.seed % 3) as usize],
             map_sealed: self.rng.bool(),
             recycle_bytes: self.rng.u64(0..400_000),
             ..config()

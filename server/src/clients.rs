@@ -4,7 +4,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,11 +12,21 @@ use highwater_engine::{ConnId, Input};
 use highwater_net::kafka::{
     BufferRead, ChunkWrite, FrameReader, QuicWriter, ReadLimits, RequestMemory,
 };
+use highwater_record::{Budget, Charge};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 /// How often a connection that may not read asks again whether the shard takes more.
 const PRESSURE_RETRY: Duration = Duration::from_millis(1);
+
+/// What part of the memory is [enough](Unanswered) for requests.
+const ENOUGH_DIVISOR: usize = 8;
+
+/// How many connections it takes to have enough: one that is stuck is no reason to slow others down.
+const CROWD_MIN: usize = 4;
+
+/// With how many bytes unanswered a connection is not read then. Five requests of Java's usual 16 KiB are fewer.
+const CROWDED_CONNECTION_BYTES: usize = 128 << 10;
 
 /// An answer goes out in pieces of so many bytes, each of which its client must take in time: one
 /// that is slow gets its answer, one that does not read gives back what it holds.
@@ -67,18 +76,78 @@ enum Answer {
 }
 
 /// The requests of one connection that are read and not yet answered to the last byte.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct InFlight {
     /// The length of each, oldest first.
     lens: RefCell<VecDeque<usize>>,
+    /// What they count for among `all`.
+    counted: RefCell<Option<Charge>>,
+    all: Unanswered,
     changed: Notify,
 }
 
 impl InFlight {
+    fn new(all: Unanswered) -> Self {
+        Self {
+            lens: RefCell::default(),
+            counted: RefCell::default(),
+            all,
+            changed: Notify::new(),
+        }
+    }
+
+    fn add(&self, len: usize) {
+        self.lens.borrow_mut().push_back(len);
+        self.count();
+    }
+
+    fn remove_oldest(&self) {
+        self.lens.borrow_mut().pop_front();
+        self.count();
+        self.changed.notify_one();
+    }
+
+    fn count(&self) {
+        let bytes = self.bytes().min(self.all.enough / CROWD_MIN);
+        self.counted.replace(self.all.bytes.charge(bytes).ok());
+    }
+
+    fn bytes(&self) -> usize {
+        self.lens.borrow().iter().sum()
+    }
+
     /// Bytes count too: what a request is decoded into lies beside the budget.
     fn is_full(&self) -> bool {
-        let lens = self.lens.borrow();
-        lens.len() >= REQUESTS_IN_FLIGHT_MAX || lens.iter().sum::<usize>() >= CONNECTION_BYTES_MAX
+        self.lens.borrow().len() >= REQUESTS_IN_FLIGHT_MAX
+            || self.bytes() >= self.all.connection_bytes_max()
+    }
+}
+
+/// The requests of all connections of a node that are read and not yet answered. Clones share them.
+///
+/// Once there are enough to keep disks and links busy, more would only wait, in memory that consumers need, or be
+/// refused and sent again. So they wait in their sockets. A connection waits for its own answers only: beside a
+/// partition that stands still it has one request at a time at worst, as it always has in Kafka.
+#[derive(Debug, Clone)]
+pub(crate) struct Unanswered {
+    /// Only counts.
+    bytes: Budget,
+    enough: usize,
+}
+
+impl Unanswered {
+    pub(crate) fn new(memory_bytes: usize) -> Self {
+        Self {
+            bytes: Budget::new(usize::MAX),
+            enough: memory_bytes / ENOUGH_DIVISOR,
+        }
+    }
+
+    fn connection_bytes_max(&self) -> usize {
+        match self.bytes.used() < self.enough {
+            true => CONNECTION_BYTES_MAX,
+            false => CROWDED_CONNECTION_BYTES,
+        }
     }
 }
 
@@ -113,6 +182,7 @@ impl Clients {
 #[derive(Debug, Clone)]
 pub(crate) struct Terms {
     pub(crate) memory: RequestMemory,
+    pub(crate) unanswered: Unanswered,
     pub(crate) limits: ReadLimits,
 }
 
@@ -130,7 +200,7 @@ pub(crate) async fn serve<R, W>(
     let conn = clients.number();
     let (answers, waiting) = mpsc::unbounded_channel();
     clients.open.borrow_mut().insert(conn, Client { answers });
-    let in_flight = Rc::new(InFlight::default());
+    let in_flight = InFlight::new(terms.unanswered);
     let reader = FrameReader::new(read, terms.memory, terms.limits);
     tracing::debug!(conn = conn.0, %from, "client connected");
     let reason = tokio::select! {
@@ -157,7 +227,7 @@ async fn read_requests<R: BufferRead>(
         }
         match reader.next().await {
             Ok(Some(frame)) => {
-                in_flight.lens.borrow_mut().push_back(frame.len());
+                in_flight.add(frame.len());
                 host.push(Input::Request { conn, frame });
             }
             Ok(None) => {
@@ -188,8 +258,7 @@ async fn write_answers<W: PieceWrite>(
                         Err(_) => return format!("it read too little in {patience:?}"),
                     };
                 }
-                in_flight.lens.borrow_mut().pop_front();
-                in_flight.changed.notify_one();
+                in_flight.remove_oldest();
             }
             Answer::Close => return "it broke the protocol".to_owned(),
         }
@@ -262,10 +331,32 @@ mod tests {
                 .concat()
                 .repeat(70);
             let reader = FrameReader::new(&sent[..], RequestMemory::new(pool.clone(), 0), limits);
-            let (host, in_flight) = (Cell::new(0), InFlight::default());
+            let (host, in_flight) = (Cell::new(0), InFlight::new(Unanswered::new(1 << 30)));
             let ended = read_requests(&host, ConnId(0), reader, &in_flight).now_or_never();
             assert_eq!((ended, host.get()), (None, taken));
         }
+    }
+
+    #[test]
+    fn f93_a_node_that_has_enough_takes_little_of_each_connection() {
+        let all = Unanswered::new(64 << 20);
+        let fill = |len| {
+            let in_flight = InFlight::new(all.clone());
+            while !in_flight.is_full() {
+                in_flight.add(len);
+            }
+            in_flight
+        };
+        let requests = |it: &InFlight| it.lens.borrow().len();
+        let crowd = [1 << 20; 5].map(fill);
+        assert_eq!(crowd.each_ref().map(requests), [32, 32, 32, 2, 1]);
+        assert_eq!(requests(&fill(16 << 10)), 8);
+        crowd[4].remove_oldest();
+        assert!(!crowd[4].is_full() && crowd[3].is_full());
+        crowd[3].remove_oldest();
+        assert!(!crowd[3].is_full());
+        drop(crowd);
+        assert_eq!(all.bytes.used(), 0);
     }
 
     #[test]

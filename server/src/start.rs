@@ -43,7 +43,7 @@ use tokio::task::LocalSet;
 
 use crate::bulk::BulkSender;
 use crate::certificates::{self, Certificates};
-use crate::clients::Terms;
+use crate::clients::{Terms, Unanswered};
 use crate::config::{self, Config, ConfigError, StorageChoice};
 use crate::mailbox::{Mail, Mailbox};
 use crate::memory;
@@ -148,6 +148,7 @@ pub(crate) struct Common {
     pub(crate) pool: BufferPool,
     /// What clients may take of the pool.
     pub(crate) requests: RequestMemory,
+    unanswered: Unanswered,
     pub(crate) admission: Admission,
     pub(crate) mailboxes: Vec<Mailbox>,
     pub(crate) places: Places,
@@ -215,6 +216,7 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
     let cache = usize::try_from(config.limits.tail_cache()).unwrap_or(usize::MAX);
     let common = Arc::new(Common {
         requests: RequestMemory::new(pool.clone(), cache),
+        unanswered: Unanswered::new(budget),
         mailboxes: (0..shards).map(|_| Mailbox::new()).collect(),
         seed: getrandom::u64().map_err(|error| StartError::System(error.to_string()))?,
         admission: Admission::new(admission_limits(&config)),
@@ -563,6 +565,7 @@ fn open_shard(common: &Arc<Common>, id: ShardId, claims: Claims) -> Result<Opene
         places: (id.0 == 0).then(|| common.places.clone()),
         terms: Terms {
             memory: common.requests.clone(),
+            unanswered: common.unanswered.clone(),
             limits: ReadLimits {
                 frame_bytes_max: config.limits.request_bytes as usize,
                 idle: Duration::from_millis(config.limits.idle_ms),

@@ -186,6 +186,26 @@ fn produce(topic: &str, records: Bytes) -> ProduceRequest<Bytes> {
     }
 }
 
+fn fetch(offset: u64, max_bytes: i32) -> FetchRequest {
+    FetchRequest {
+        max_wait_ms: 60_000,
+        min_bytes: 1,
+        max_bytes,
+        topics: vec![FetchTopic {
+            name: text("big"),
+            partitions: vec![FetchPartition {
+                index: 0,
+                current_leader_epoch: -1,
+                fetch_offset: i64::try_from(offset).unwrap(),
+                last_fetched_epoch: -1,
+                log_start_offset: -1,
+                max_bytes,
+            }],
+        }],
+        ..FetchRequest::default()
+    }
+}
+
 /// Bytes that no codec makes smaller.
 fn noise(length: usize) -> Vec<u8> {
     let mut rng = fastrand::Rng::with_seed(1);
@@ -222,23 +242,7 @@ const QUESTIONS: u64 = 40;
 fn ask_for_much(address: SocketAddr) -> TcpStream {
     let mut stream = connect(address);
     for offset in 0..QUESTIONS {
-        let request = FetchRequest {
-            max_wait_ms: 60_000,
-            min_bytes: 1,
-            max_bytes: 50 << 20,
-            topics: vec![FetchTopic {
-                name: text("big"),
-                partitions: vec![FetchPartition {
-                    index: 0,
-                    current_leader_epoch: -1,
-                    fetch_offset: i64::try_from(offset).unwrap(),
-                    last_fetched_epoch: -1,
-                    log_start_offset: -1,
-                    max_bytes: 50 << 20,
-                }],
-            }],
-            ..FetchRequest::default()
-        };
+        let request = fetch(offset, 50 << 20);
         stream.write_all(&frame(&request)).unwrap();
     }
     stream
@@ -260,6 +264,33 @@ fn f75_consumers_that_never_read_stop_nobody() {
     });
     drop(deaf);
     scene.must_be_as_before();
+}
+
+#[test]
+fn f80_the_cache_gives_way_before_consumers_get_nothing() {
+    let _alone = alone();
+    let mut cluster = Cluster::init(1, &["node.shards=1", OPTIONS[1], OPTIONS[2]]);
+    cluster.start_all();
+    let big = cluster.create_topic("big", 1, &[]);
+    fill(&cluster, &big, 24);
+    let node = &cluster.nodes()[0];
+    let mut consumer = connect(node.kafka());
+    let mut is_read_from_disk = || {
+        let misses = node.metric("cache_misses_total");
+        consumer.write_all(&frame(&fetch(0, 1))).unwrap();
+        let answer = read_answer::<FetchRequest>(&mut consumer);
+        let records = answer.topics[0].partitions[0].records.as_ref();
+        records.is_some_and(|it| !it.is_empty()) && node.metric("cache_misses_total") > misses
+    };
+    assert!(!is_read_from_disk());
+    // With the cache they have more than the 40 MiB at which reads end.
+    let begun = [&(4_i32 << 20).to_be_bytes()[..], &noise(1 << 20)].concat();
+    let _slow = [(); 5].map(|()| {
+        let mut stream = connect(node.kafka());
+        stream.write_all(&begun).unwrap();
+        stream
+    });
+    wait_for("the consumer", || is_read_from_disk().then_some(()));
 }
 
 /// As many as would have taken the whole budget, had each been given 64 KiB on its word.
@@ -395,6 +426,27 @@ fn f93_more_than_the_disk_takes_is_throttled_and_passes() {
         "{refused:?}"
     );
     scene.must_be_as_before();
+}
+
+/// Together they have more under way than a partition queues.
+#[test]
+fn f93_many_producers_of_one_partition_wait_and_are_not_refused() {
+    let _alone = alone();
+    let mut cluster = Cluster::init(1, &["node.shards=1"]);
+    cluster.start_all();
+    let big = cluster.create_topic("big", 1, &[]);
+    fill(&cluster, &big, 1);
+    let address = cluster.nodes()[0].kafka();
+    let request = frame(&produce("big", batch(Compression::None, &noise(1_000_000))));
+    let producer = || {
+        let mut stream = connect(address);
+        (0..5).for_each(|_| stream.write_all(&request).unwrap());
+        for _ in 0..5 {
+            let answer = read_answer::<ProduceRequest<Bytes>>(&mut stream);
+            assert_eq!(answer.topics[0].partitions[0].error, ErrorCode::None);
+        }
+    };
+    std::thread::scope(|scope| (0..24).for_each(|_| _ = scope.spawn(producer)));
 }
 
 #[test]

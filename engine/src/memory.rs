@@ -4,12 +4,14 @@
 //! Batches lie in the pool, which is charged, or in mappings, which cost nothing. The handle of each, and the
 //! copies of small ones, lie on the heap: those are charged here.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use highwater_protocol::SPLICE_BYTES_MIN;
 use highwater_record::{Budget, Charge};
 
-/// How many eighths of the memory may be in use when more is read for clients. An eighth is always left to
-/// reads beside a tail cache of half the memory, the most that it may have.
+/// How many eighths of the memory may be in use when more is read for clients. That is one more than
+/// the tail cache may have at most.
 const FETCH_EIGHTHS: usize = 5;
 
 /// What refers to a batch on its way out, about, in bytes: two handles and a count of references.
@@ -18,10 +20,32 @@ const HANDLE_BYTES: usize = 128;
 /// So many bytes are not worth a charge, which takes memory itself.
 pub(crate) const UNCHARGED_BYTES_MAX: usize = 4 << 10;
 
+/// How many bytes may be queued in a partition however little memory there is.
+const QUEUED_BYTES_SURE: usize = 16 << 20;
+
+/// How many bytes may be queued in a partition just now, before more is refused as busy.
+///
+/// What is refused has crossed the network in vain, as has all behind it. So it is a quarter of the memory, twice that
+/// from which on a server holds its connections back; but not at the cost of the last that is left for reads.
+pub(crate) fn queued_bytes_max(budget: &Budget) -> usize {
+    match left_for_clients(budget) > scarce(budget).len() / 2 {
+        true => QUEUED_BYTES_SURE.max(budget.limit() / 4),
+        false => QUEUED_BYTES_SURE,
+    }
+}
+
 /// How many bytes may still be read for clients.
 pub(crate) fn left_for_clients(budget: &Budget) -> usize {
-    let most = budget.limit() / 8 * FETCH_EIGHTHS;
-    most.saturating_sub(budget.used())
+    scarce(budget).end.saturating_sub(budget.used())
+}
+
+/// With how many bytes in use the tail cache gives way: the last sixteenth of the memory before reads end.
+///
+/// Consumers may have taken its room while it was empty, or hold what it has let go of. If it filled up all the
+/// same, nothing more would be read for anybody, and soon no request either.
+pub(crate) fn scarce(budget: &Budget) -> Range<usize> {
+    let end = budget.limit() / 8 * FETCH_EIGHTHS;
+    end - budget.limit() / 16..end
 }
 
 /// What batches of these lengths take of the heap while they are fetched, in bytes.
@@ -55,5 +79,23 @@ struct Charged {
 impl AsRef<[u8]> for Charged {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_queues_end_before_reads_do() {
+        let budget = Budget::new(256 << 20);
+        let with_mib_used = |mib: usize| {
+            let _held = budget.charge(mib << 20);
+            (
+                queued_bytes_max(&budget) >> 20,
+                left_for_clients(&budget) >> 20,
+            )
+        };
+        assert_eq!([151, 152].map(with_mib_used), [(64, 9), (16, 8)]);
     }
 }

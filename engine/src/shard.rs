@@ -37,6 +37,7 @@ use rustc_hash::FxHashMap;
 
 use crate::counters::{ShardCounters, ShardGauges, ShardReport, count};
 use crate::io::{Input, Now, Output, Turn};
+use crate::memory::scarce;
 use crate::ops::{GroupId, OpId, OpQueue, ReplicaStatus};
 use crate::partition::{Backlogs, Effects, Env, Origin, Partition, Restored};
 use crate::producer_state::ProducerCount;
@@ -186,6 +187,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         }
         let now = self.wall_clock.look(now);
         self.take_events(now);
+        self.store.shrink_cache(scarce(self.pool.budget()));
         let more_inputs = self.take_inputs(now);
         let more_timeouts = self.take_timeouts(now);
         self.send_beats(now);

@@ -14,12 +14,10 @@ use super::waiting::{Proposal, Queued, ReadPoint};
 use super::{Arriving, Effects, Env, Origin, Partition};
 use crate::counters::count;
 use crate::io::Now;
+use crate::memory::queued_bytes_max;
 use crate::ops::{Batch, OpError, Outcome};
 use crate::positions::{self, Control};
 use crate::producer_state::{ProducerFacts, RememberedBatch, Verdict};
-
-/// How many bytes may be queued in a partition before more is refused as busy.
-const QUEUED_BYTES_MAX: usize = 16 << 20;
 
 /// After how long without room for anything the queue is refused, and all that comes until there is some. Else
 /// a few partitions whose followers are full or stalled would keep the memory that all requests need.
@@ -40,7 +38,12 @@ enum Admitted {
 
 impl Partition {
     /// Takes something to be appended, or refuses it at once.
-    pub(super) fn enqueue(&mut self, origin: Origin, what: Proposal, effects: &mut Effects) {
+    pub(super) fn enqueue<S: Storage>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        origin: Origin,
+        what: Proposal,
+    ) {
         let bytes = what.bytes();
         let limit = match what {
             Proposal::Batches(_) => self.spec.config.max_message_bytes,
@@ -48,7 +51,7 @@ impl Partition {
         };
         let error = if bytes > limit {
             OpError::TooLarge { bytes, limit }
-        } else if self.queued_bytes.saturating_add(bytes) > QUEUED_BYTES_MAX
+        } else if self.queued_bytes.saturating_add(bytes) > queued_bytes_max(env.pool.budget())
             && !mutant!(QueueUnbounded)
         {
             OpError::Busy("too much waits to be appended")
@@ -57,7 +60,7 @@ impl Partition {
             self.queued.push_back(Queued { origin, what });
             return;
         };
-        effects.done.push((origin, Err(error)));
+        env.effects.done.push((origin, Err(error)));
     }
 
     /// Proposes what is queued, as far as there is room. Whether consensus was told anything.

@@ -163,7 +163,7 @@ impl Partition {
         what: Proposal,
     ) {
         if self.is_leader() || self.has_handed_over(env.now.monotonic) {
-            self.enqueue(origin, what, env.effects);
+            self.enqueue(env, origin, what);
         } else {
             env.effects.done.push((origin, Err(self.not_leader())));
         }
@@ -200,7 +200,7 @@ impl Partition {
         } else {
             // Also if they are gone here: that may be so nowhere else, see `retention`.
             let target = target.max(self.log_start_offset);
-            self.enqueue(origin, Proposal::LogStart(target), env.effects);
+            self.enqueue(env, origin, Proposal::LogStart(target));
         }
     }
 

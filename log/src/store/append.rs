@@ -1,5 +1,6 @@
 //! Writes: of groups' files, and of the journal.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use highwater_record::BufferMut;
@@ -252,6 +253,18 @@ impl<S: Storage> Store<S> {
     /// Evicts synced entries until the cache is within its size.
     fn trim_tail(&mut self) {
         while let Some(kept) = self.tail.surplus() {
+            self.evict(kept);
+        }
+    }
+
+    /// Lets the tail cache give way to others who use the pool. It keeps its whole size while no more than
+    /// `scarce.start` bytes of the pool's budget are in use, and beyond that a part, in proportion to what is left
+    /// below `scarce.end`; but a thirty-second at least. An empty range changes nothing.
+    pub fn shrink_cache(&mut self, scarce: Range<usize>) {
+        while self.pool.budget().used() > scarce.start
+            && let left = scarce.end.saturating_sub(self.pool.budget().used())
+            && let Some(kept) = self.tail.surplus_of_part(left, scarce.len())
+        {
             self.evict(kept);
         }
     }

@@ -19,6 +19,9 @@ const UNREAD_AFTER: Duration = Duration::from_secs(10);
 /// Of the whole, what the entries that nobody reads may keep beside those that are read: an eighth.
 const UNREAD_SHARE: usize = 8;
 
+/// Of the whole, what stays however scarce memory is: else followers and readers at the very end would need the disk.
+const LEAST_SHARE: usize = 32;
+
 /// Memory in which entries of several writes may lie: a frame, as it came from a client or a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Shared {
@@ -90,9 +93,19 @@ impl Tail {
         (self.read.bytes + self.unread.bytes > self.bytes_max).then(|| self.pop())?
     }
 
+    /// The same, if there may be only `part` in `whole` of that.
+    pub(super) fn surplus_of_part(&mut self, part: usize, whole: usize) -> Option<Kept> {
+        let most = (self.bytes_max as u128 * part as u128).checked_div(whole as u128)?;
+        let most = usize::try_from(most)
+            .ok()?
+            .max(self.bytes_max / LEAST_SHARE);
+        (self.read.bytes + self.unread.bytes > most).then(|| self.pop())?
+    }
+
     /// What goes first.
     pub(super) fn pop(&mut self) -> Option<Kept> {
-        match self.unread.bytes > self.bytes_max / UNREAD_SHARE {
+        let whole = self.bytes_max.min(self.read.bytes + self.unread.bytes);
+        match self.unread.bytes > whole / UNREAD_SHARE {
             true => self.unread.pop(),
             false => self.read.pop().or_else(|| self.unread.pop()),
         }
@@ -200,12 +213,26 @@ mod tests {
     }
 
     #[test]
+    fn a_part_of_the_cache_is_shared_as_the_whole_is() {
+        let mut tail = Tail::new(640);
+        for through in 1..=8 {
+            push(&mut tail, 1, through, Some(NOW));
+            push(&mut tail, 2, through, None);
+        }
+        assert_eq!(tail.surplus_of_part(0, 0), None);
+        while tail.surplus_of_part(1, 8).is_some() {}
+        assert_eq!((tail.read.bytes, tail.unread.bytes), (70, 10));
+        while tail.surplus_of_part(0, 8).is_some() {}
+        assert_eq!((tail.read.bytes, tail.unread.bytes), (20, 0));
+    }
+
+    #[test]
     fn all_can_go() {
         let mut tail = Tail::new(1_000);
         push(&mut tail, 1, 1, Some(NOW));
         push(&mut tail, 2, 1, None);
         let groups = std::iter::from_fn(|| tail.pop()).map(|kept| kept.group.0);
-        assert_eq!(groups.collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(groups.collect::<Vec<_>>(), [2, 1]);
         assert_eq!(tail.read.bytes + tail.unread.bytes, 0);
     }
 }

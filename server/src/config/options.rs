@@ -163,7 +163,8 @@ pub const OPTIONS: &[OptionDoc] = &[
     OptionDoc {
         key: "limits.tail_cache_bytes",
         text: "Bytes of synced records kept in memory for readers at the tail, all shards \
-               together; no more than half of `limits.memory_bytes`.",
+               together; no more than half of `limits.memory_bytes`, and less while over nine \
+               sixteenths of that are in use.",
     },
     OptionDoc {
         key: "limits.release_after_s",

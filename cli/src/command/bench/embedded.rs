@@ -38,7 +38,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "FOLDER", default_value = ".")]
     dir: PathBuf,
     /// How many tasks append side by side, each one record after the other. A partition refuses more while
-    /// 16 MiB wait for it, and that ends the run.
+    /// 64 MiB wait for it, fewer if memory is short, and that ends the run.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     tasks: u32,
     /// The size of a record's value, in bytes. Half of the tasks are in a write while the others gather for

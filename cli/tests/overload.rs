@@ -269,7 +269,9 @@ fn f75_consumers_that_never_read_stop_nobody() {
 #[test]
 fn f80_the_cache_gives_way_before_consumers_get_nothing() {
     let _alone = alone();
-    let mut cluster = Cluster::init(1, &["node.shards=1", OPTIONS[1], OPTIONS[2]]);
+    // Or it would be emptied anyway, after a minute without reads.
+    let for_ever = "limits.release_after_s=0";
+    let mut cluster = Cluster::init(1, &["node.shards=1", for_ever, OPTIONS[1], OPTIONS[2]]);
     cluster.start_all();
     let big = cluster.create_topic("big", 1, &[]);
     fill(&cluster, &big, 24);

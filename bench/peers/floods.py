@@ -3,7 +3,7 @@
 
     floods.py --dir /var/lib now=target/release/highwater [before=BINARY]
 
-Each build has three nodes with default settings, and builds take turns. Producers have 32 MiB on the way each, as
+Each build has three nodes that recycle their files, and builds take turns. Producers have 32 MiB on the way each, as
 Java's have, and one consumer reads their topic as it comes. A modest producer sends 200 records a second to
 another topic meanwhile. Servers and folders are gone when it ends, also by Ctrl-C.
 """

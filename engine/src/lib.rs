@@ -37,7 +37,7 @@ pub use io::{ConnId, Input, LeaderHint, Now, Output, ShardId, ShardMessage, Tick
 pub use ops::{
     Asked, Batch, CONTROLLER, CommittedEntry, CommittedKind, Fetch, Fetched, GroupCommand,
     GroupConfig, GroupId, GroupSpec, OffsetSpec, Op, OpError, OpId, OpQueue, OpResult, Outcome,
-    Produce, Quorum, QuorumReplica, ReadFrom, ReplicaStatus,
+    Produce, Quorum, QuorumReplica, ReadFrom, ReplicaStatus, Tail,
 };
 pub use partition::{GroupState, GroupStateError, condense};
 pub use producer_state::{

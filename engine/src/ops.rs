@@ -32,12 +32,14 @@ pub enum Op {
     /// [`Outcome::Fetched`], never held back until there is more: that is
     /// [`Op::WatchOffset`]'s task.
     Fetch(Fetch),
-    /// Wait until the high watermark is above an offset, or the partition's leader or term
+    /// Wait until the high watermark is above an offset, or the partition's leader, term or log start
     /// changes. Answered by [`Outcome::Moved`]; a second [`Op::Fetch`] then tells more.
     WatchOffset {
         /// The offset from which there was nothing to read.
         above: Offset,
     },
+    /// Wait for as long as this replica leads, and a fetch would tell this. Answered by [`Outcome::Moved`].
+    WatchTail(Tail),
     /// Find an offset. Answered by [`Outcome::Listed`].
     ListOffset {
         /// Which one.
@@ -233,6 +235,56 @@ pub struct Fetched {
     pub high_watermark: Offset,
     /// The first offset still there.
     pub log_start_offset: Offset,
+    /// The epoch that the replica is in.
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl Fetched {
+    /// No batches from `offset` on.
+    pub(crate) fn nothing(offset: Offset, tail: Tail) -> Fetched {
+        Fetched {
+            spans: Vec::new(),
+            next_offset: offset,
+            high_watermark: tail.high_watermark,
+            log_start_offset: tail.log_start_offset,
+            leader_epoch: tail.leader_epoch,
+        }
+    }
+
+    /// How the partition stood.
+    #[must_use]
+    pub fn tail(&self) -> Tail {
+        Tail {
+            high_watermark: self.high_watermark,
+            log_start_offset: self.log_start_offset,
+            leader_epoch: self.leader_epoch,
+        }
+    }
+}
+
+/// All that a partition tells a consumer that has read it to its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Tail {
+    /// The offset behind the last committed record.
+    pub high_watermark: Offset,
+    /// The first offset still there.
+    pub log_start_offset: Offset,
+    /// The epoch that the replica is in.
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl Tail {
+    /// What an asker believes of the leader epoch, against what is (KIP-320).
+    pub(crate) fn check_epoch(&self, asked: Option<LeaderEpoch>) -> Result<(), OpError> {
+        let current = self.leader_epoch;
+        match asked {
+            // Who has woken an unused partition could not know of its first leader, and has missed nothing.
+            Some(LeaderEpoch::ZERO) if current.get() == 1 => Ok(()),
+            Some(asked) if asked < current => Err(OpError::FencedLeaderEpoch { asked, current }),
+            Some(asked) if asked > current => Err(OpError::UnknownLeaderEpoch { asked, current }),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// An entry that is decided.

@@ -537,7 +537,7 @@ fn open_shard(common: &Arc<Common>, id: ShardId, claims: Claims) -> Result<Opene
     let (store, recovered) = open_store(common, id, shards, storage, &groups)?;
     report(&recovered);
     let desk = Desk::new(kafka_config(common, id));
-    let service = KafkaService::new(desk, common.pool.budget().clone());
+    let service = KafkaService::new(desk, common.pool.budget().clone(), shards);
     let shard = Shard::open(
         shard_config(common, id, shards)?,
         store,

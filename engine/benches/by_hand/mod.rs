@@ -313,5 +313,5 @@ fn service(id: NodeId, nodes: u32, budget: Budget) -> KafkaService {
         },
         seed: id.0.into(),
     });
-    KafkaService::new(desk, budget)
+    KafkaService::new(desk, budget, 1)
 }

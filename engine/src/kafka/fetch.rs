@@ -3,12 +3,14 @@
 //! Partitions are read in waves, so that what is read and not yet sent stays within the
 //! response's limit: a wave asks for the partitions next in order as long as their limits fit
 //! into what is left. When everything is read and it is too little, every partition is watched,
-//! and one that moves is read again.
+//! and one that moves is read again. One that is still watched from an earlier poll is not read
+//! at all ([`tails`](super::tails)).
 //!
 //! The first batch of the first partition that has any goes through whatever its size (KIP-74), or a
 //! consumer would never get past a large one. Which partition that is shows when all have answered: if
 //! it has brought nothing, it is asked once more. To let each bring one would read them all for nothing.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,7 +60,7 @@ pub(crate) struct FetchHandler {
     batch_bytes: usize,
     /// Reads under way.
     reading: usize,
-    /// The first part that was never read.
+    /// No part before this one is unread.
     next: usize,
 }
 
@@ -208,8 +210,13 @@ impl FetchHandler {
 
     /// Reads what was not read yet, answers if that is enough, waits for more otherwise.
     fn go_on(&mut self, cx: &mut Context<'_>) -> Step {
-        while self.next < self.parts.len() && self.may_read_more() {
-            self.read(self.next, cx);
+        while let Some(part) = self.parts.get(self.next) {
+            if let State::Unread(_) = part.state {
+                if !self.may_read_more() {
+                    break;
+                }
+                self.read(self.next, cx);
+            }
             self.next += 1;
         }
         if self.reading == 0
@@ -229,6 +236,7 @@ impl FetchHandler {
             || self.parts.is_empty()
             || self.parts.iter().any(failed)
         {
+            self.keep_tails(cx);
             return self.finish();
         }
         self.watch(cx);
@@ -322,19 +330,44 @@ impl FetchHandler {
         self.bytes += part.bytes();
     }
 
+    /// Watches, instead of reading them, the parts that are known to be at their ends; but for the first of each
+    /// shard, behind whose answer that knowledge is new.
+    fn join_tails(&mut self, cx: &mut Context<'_>) {
+        let mut shards = BTreeSet::new();
+        for (at, part) in self.parts.iter_mut().enumerate() {
+            if let State::Unread(place) = part.state
+                && !shards.insert(cx.tails.shard(place.group))
+                && let Some(tail) = cx.tails.get(place.group)
+                && tail.high_watermark == place.offset
+                && part
+                    .current_leader_epoch
+                    .is_none_or(|it| it == tail.leader_epoch)
+            {
+                cx.watch(at, place.group, tail);
+                part.state = State::Watched(place, Fetched::nothing(place.offset, tail));
+            }
+        }
+    }
+
     /// Watches every part that is not watched yet.
     fn watch(&mut self, cx: &mut Context<'_>) {
         for (at, part) in self.parts.iter_mut().enumerate() {
-            let unread = State::Failed(ErrorCode::None);
-            part.state = match std::mem::replace(&mut part.state, unread) {
-                State::Read(place, fetched) => {
-                    // What lies below is known already; more than that is wanted.
-                    let above = fetched.high_watermark.max(place.offset);
-                    cx.ask(at, place.group, Op::WatchOffset { above });
-                    State::Watched(place, fetched)
-                }
-                state => state,
-            };
+            if let State::Read(place, fetched) = &mut part.state {
+                cx.watch(at, place.group, fetched.tail());
+                let spans = std::mem::take(&mut fetched.spans);
+                part.state = State::Watched(*place, Fetched { spans, ..*fetched });
+            }
+        }
+    }
+
+    /// A consumer with one busy partition never waits. Its others are not to be read each time either.
+    fn keep_tails(&self, cx: &mut Context<'_>) {
+        for part in &self.parts {
+            if let State::Read(place, fetched) = &part.state
+                && place.offset == fetched.high_watermark
+            {
+                cx.tails.keep(place.group, fetched.tail(), cx.ops);
+            }
         }
     }
 
@@ -404,13 +437,21 @@ impl Handler for FetchHandler {
         self.bytes_min = self.bytes_min.min(self.bytes_max);
         let wait = u64::try_from(self.request.max_wait_ms).unwrap_or(0);
         self.deadline = cx.now.monotonic + Duration::from_millis(wait).min(WAIT_MAX);
-        let mut named = Named::default();
+        let count = self
+            .request
+            .topics
+            .iter()
+            .map(|it| it.partitions.len())
+            .sum();
+        self.parts.reserve_exact(count);
+        let mut named = Named::with_capacity(count);
         for topic in &self.request.topics {
             let partitions = topic.partitions.iter();
             self.parts.extend(
                 partitions.map(|partition| Part::new(&topic.name, partition, &mut named, cx)),
             );
         }
+        self.join_tails(cx);
         self.go_on(cx)
     }
 

@@ -1,15 +1,16 @@
 //! What all requests share: parts on several partitions, asked at once and joined.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_protocol::{ErrorCode, Response};
 use highwater_record::Budget;
+use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use super::refusals::Refusals;
+use super::tails::{Joined, Tails};
 use crate::config::TopicConfigs;
 use crate::io::Now;
-use crate::ops::{GroupId, Op, OpId, OpQueue, OpResult};
+use crate::ops::{GroupId, Op, OpId, OpQueue, OpResult, Tail};
 
 /// What a request's handler wants next.
 #[derive(Debug)]
@@ -49,8 +50,10 @@ pub(crate) struct Context<'a> {
     pub(crate) budget: &'a Budget,
     /// What the request's connection was refused.
     pub(crate) refusals: &'a mut Refusals,
-    ops: &'a mut OpQueue,
-    asked: &'a mut Vec<Asked>,
+    pub(super) tails: &'a mut Tails,
+    pub(super) joined: &'a mut Joined,
+    pub(super) ops: &'a mut OpQueue,
+    pub(super) asked: &'a mut Vec<Asked>,
 }
 
 /// An operation that a handler has asked in this step.
@@ -61,29 +64,18 @@ pub(crate) struct Asked {
     pub(crate) place: usize,
 }
 
-impl<'a> Context<'a> {
-    pub(crate) fn new(
-        now: Now,
-        directory: &'a dyn Directory,
-        budget: &'a Budget,
-        refusals: &'a mut Refusals,
-        ops: &'a mut OpQueue,
-        asked: &'a mut Vec<Asked>,
-    ) -> Self {
-        Self {
-            now,
-            directory,
-            budget,
-            refusals,
-            ops,
-            asked,
-        }
-    }
-
+impl Context<'_> {
     /// Asks `op` of `group`; its answer comes with `place`.
     pub(crate) fn ask(&mut self, place: usize, group: GroupId, op: Op) {
         let id = self.ops.submit(group, op);
         self.asked.push(Asked { id, group, place });
+    }
+
+    /// As [`ask`](Self::ask) for [`Op::WatchTail`], which is shared with other requests where it can be.
+    pub(crate) fn watch(&mut self, place: usize, group: GroupId, tail: Tail) {
+        if !self.tails.join((self.joined, place), group, tail, self.ops) {
+            self.ask(place, group, Op::WatchTail(tail));
+        }
     }
 }
 
@@ -109,9 +101,16 @@ pub struct PartitionRef<'a> {
 /// The partitions that a request has named so far. One that could be named 65,535 times would be read,
 /// or searched, as often in one turn.
 #[derive(Debug, Default)]
-pub(crate) struct Named(BTreeSet<GroupId>);
+pub(crate) struct Named(FxHashSet<GroupId>);
 
 impl Named {
+    pub(crate) fn with_capacity(partitions: usize) -> Self {
+        Self(FxHashSet::with_capacity_and_hasher(
+            partitions,
+            FxBuildHasher,
+        ))
+    }
+
     /// The group, unless it is a repetition.
     pub(crate) fn once(&mut self, group: GroupId) -> Result<GroupId, ErrorCode> {
         let is_first = self.0.insert(group);

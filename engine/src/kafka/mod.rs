@@ -16,6 +16,7 @@ mod produce;
 mod quorum;
 mod refusals;
 mod service;
+mod tails;
 #[cfg(test)]
 mod tests;
 

@@ -23,6 +23,7 @@ use super::offsets::{EpochEnds, ListOffsets, QuestionHandler};
 use super::produce::ProduceHandler;
 use super::quorum::Quorums;
 use super::refusals::Refusals;
+use super::tails::{Joined, Tails};
 use crate::io::{ConnId, LeaderHint, Now};
 use crate::memory::{UNCHARGED_BYTES_MAX, charge_held, heap_bytes, with_charge};
 use crate::ops::{GroupId, OpId, OpQueue, OpResult};
@@ -121,6 +122,7 @@ pub struct KafkaService<C = Desk> {
     running: BTreeMap<RequestId, Running>,
     /// Operations asked by handlers: by which request, and for which place in it.
     asked: BTreeMap<OpId, (RequestId, usize)>,
+    tails: Tails,
     deadlines: BTreeSet<(Duration, RequestId)>,
     requests: u64,
     outputs: VecDeque<ServiceOutput>,
@@ -135,6 +137,7 @@ struct Running {
     by: By,
     /// What its handler waits for.
     open: BTreeMap<OpId, GroupId>,
+    joined: Joined,
 }
 
 /// Who answers a request.
@@ -238,15 +241,16 @@ fn no_coordinator(version: i16, request: &FindCoordinatorRequest) -> Response {
 }
 
 impl<C: Cluster> KafkaService<C> {
-    /// A service without connections. `budget` is that of its shard's pool.
+    /// A service without connections. `budget` is that of its shard's pool, and `shards` how many its node has.
     #[must_use]
-    pub fn new(cluster: C, budget: Budget) -> Self {
+    pub fn new(cluster: C, budget: Budget, shards: u16) -> Self {
         Self {
             cluster,
             budget,
             connections: BTreeMap::new(),
             running: BTreeMap::new(),
             asked: BTreeMap::new(),
+            tails: Tails::new(shards),
             deadlines: BTreeSet::new(),
             requests: 0,
             outputs: VecDeque::new(),
@@ -291,6 +295,7 @@ impl<C: Cluster> KafkaService<C> {
             deadline: None,
             by: By::Cluster,
             open: BTreeMap::new(),
+            joined: Joined::new(id),
         };
         match route(header.version, request) {
             Route::Answer(response) => {
@@ -329,7 +334,16 @@ impl<C: Cluster> KafkaService<C> {
         let mut none = Refusals::default();
         let connection = self.connections.get_mut(&running.conn);
         let refusals = connection.map_or(&mut none, |connection| &mut connection.refusals);
-        let mut cx = Context::new(now, &self.cluster, &self.budget, refusals, ops, &mut asked);
+        let mut cx = Context {
+            now,
+            directory: &self.cluster,
+            budget: &self.budget,
+            refusals,
+            tails: &mut self.tails,
+            joined: &mut running.joined,
+            ops,
+            asked: &mut asked,
+        };
         let step = step(&mut *handler, &mut cx);
         *slot = Some(handler);
         for Asked {
@@ -417,6 +431,7 @@ impl<C: Cluster> KafkaService<C> {
             self.asked.remove(op);
             ops.cancel(*group, *op);
         }
+        self.tails.leave(&running.joined, ops);
         Some(running)
     }
 
@@ -525,6 +540,12 @@ impl<C: Cluster> Service for KafkaService<C> {
             self.step(now, request, ops, |handler, cx| {
                 handler.handle_done(place, result, cx)
             });
+        } else if let Some(polls) = self.tails.take(id) {
+            for (request, place) in polls {
+                self.step(now, request, ops, |handler, cx| {
+                    handler.handle_done(place, result.clone(), cx)
+                });
+            }
         } else {
             self.cluster.handle_done(now, id, result, ops);
         }

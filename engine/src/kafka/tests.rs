@@ -27,6 +27,7 @@ use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 
 mod limits;
 mod memory;
+mod polls;
 
 const CONN: ConnId = ConnId(1);
 const WALL_MS: i64 = 1_700_000_000_000;
@@ -100,6 +101,10 @@ struct Bench {
 
 impl Bench {
     fn new(partitions: i32) -> Self {
+        Self::with_shards(partitions, 1)
+    }
+
+    fn with_shards(partitions: i32, shards: u16) -> Self {
         let mut configs = TopicConfigs::default();
         let size = ConfigChange::Set("65536");
         configs.change("max.message.bytes", size, 1).unwrap();
@@ -116,6 +121,7 @@ impl Bench {
                     metadata_asked: Vec::new(),
                 },
                 budget.clone(),
+                shards,
             ),
             budget,
             ops: OpQueue::new(),
@@ -260,6 +266,7 @@ fn fetched(spans: &[&[u8]], high_watermark: u64) -> OpResult {
         spans,
         high_watermark: Offset(high_watermark),
         log_start_offset: Offset::ZERO,
+        leader_epoch: LeaderEpoch::ZERO,
     }))
 }
 
@@ -407,7 +414,7 @@ fn a_fetch_waits_for_records_and_wakes() {
     bench.answer(id, fetched(&[], 5));
     assert!(bench.response().is_none());
     let (watch, _, op) = bench.asked().remove(0);
-    assert!(matches!(op, Op::WatchOffset { above } if above == Offset(5)));
+    assert!(matches!(op, Op::WatchTail(tail) if tail.high_watermark == Offset(5)));
     bench.answer(watch, Ok(Outcome::Moved));
     let (id, ..) = bench.asked().remove(0);
     bench.answer(id, fetched(&[b"batch"], 6));
@@ -435,6 +442,7 @@ fn a_consumer_that_is_behind_does_not_wait_for_what_would_not_fit() {
         bench.send(&request, 12, 1);
         let (id, ..) = bench.asked().remove(0);
         let fetched = Fetched {
+            leader_epoch: LeaderEpoch::ZERO,
             spans: vec![Buffer::from(vec![0; 1_000_000]); spans],
             next_offset: Offset(spans as u64),
             high_watermark: Offset(high_watermark),
@@ -456,6 +464,7 @@ fn a_partition_is_asked_once_however_often_it_is_named() {
     let answer = bench.expect::<FetchRequest>(12);
     let codes = answer.topics.iter().map(|it| it.partitions[0].error);
     assert!(codes.eq([ErrorCode::None, ErrorCode::InvalidRequest]));
+    assert!(matches!(bench.asked()[..], [(_, _, Op::WatchTail(_))]));
 
     let topic = ListOffsetsTopic::default()
         .with_name(StrBytes::from_static_str("flights").into())

@@ -224,6 +224,7 @@ impl Partition {
             return;
         }
         self.log_start_offset = offset;
+        self.waiting.wake_watchers(env.effects);
         self.free_files(env);
     }
 

@@ -43,16 +43,11 @@ impl Partition {
             Op::ReadEntries { from, max_bytes } => {
                 return self.read_entries(env, origin, from, max_bytes, 1);
             }
-            Op::WatchOffset { above } => {
-                if self.positions.high_watermark() > above {
-                    Ok(Outcome::Moved)
-                } else {
-                    match self.waiting.offsets.watch(above, origin) {
-                        Ok(()) => return,
-                        Err(error) => Err(error),
-                    }
-                }
+            Op::WatchOffset { above } => return self.watch_offset(env, origin, above),
+            Op::WatchTail(tail) if self.is_leader() && self.tail() == tail => {
+                return self.watch_offset(env, origin, tail.high_watermark);
             }
+            Op::WatchTail(_) => Ok(Outcome::Moved),
             Op::WatchIndex { above } => {
                 if self.raft.commit_index() > above {
                     Ok(Outcome::Moved)
@@ -77,6 +72,14 @@ impl Partition {
             Op::Quorum => self.quorum(env),
         };
         env.effects.done.push((origin, result));
+    }
+
+    fn watch_offset<S: Storage>(&mut self, env: &mut Env<'_, S>, origin: Origin, above: Offset) {
+        if self.positions.high_watermark() > above {
+            env.effects.done.push((origin, Ok(Outcome::Moved)));
+        } else if let Err(error) = self.waiting.offsets.watch(above, origin) {
+            env.effects.done.push((origin, Err(error)));
+        }
     }
 
     /// Whether a fetch or a watch may have left something for a [`step`](Self::step): only one that waits
@@ -361,16 +364,8 @@ impl Partition {
         nodes[first.wrapping_add(turn) % nodes.len()]
     }
 
-    /// What the asker believes of the leader epoch, against what is (KIP-320).
     pub(super) fn check_epoch(&self, asked: Option<LeaderEpoch>) -> Result<(), OpError> {
-        let current = positions::epoch(self.raft.term());
-        match asked {
-            // Who has woken an unused partition could not know of its first leader, and has missed nothing.
-            Some(LeaderEpoch::ZERO) if current.get() == 1 => Ok(()),
-            Some(asked) if asked < current => Err(OpError::FencedLeaderEpoch { asked, current }),
-            Some(asked) if asked > current => Err(OpError::UnknownLeaderEpoch { asked, current }),
-            _ => Ok(()),
-        }
+        self.tail().check_epoch(asked)
     }
 }
 

@@ -11,7 +11,7 @@ use super::{Effects, Env, Origin, Partition};
 use crate::counters::count;
 use crate::memory::{charge_held, heap_bytes, left_for_clients, with_charge};
 use crate::ops::{
-    CommittedEntry, CommittedKind, Fetch, Fetched, OpError, OpResult, Outcome, ReadFrom,
+    CommittedEntry, CommittedKind, Fetch, Fetched, OpError, OpResult, Outcome, ReadFrom, Tail,
 };
 use crate::positions::{self, Control};
 
@@ -288,10 +288,17 @@ impl Partition {
     fn fetched(&self, spans: Vec<Buffer>, next_offset: Offset) -> Outcome {
         Outcome::Fetched(Fetched {
             spans,
-            next_offset,
+            ..Fetched::nothing(next_offset, self.tail())
+        })
+    }
+
+    /// Whatever changes any of this wakes those who watch offsets.
+    pub(super) fn tail(&self) -> Tail {
+        Tail {
             high_watermark: self.positions.high_watermark(),
             log_start_offset: self.log_start_offset,
-        })
+            leader_epoch: positions::epoch(self.raft.term()),
+        }
     }
 }
 

@@ -9,10 +9,10 @@ use crate::partition::Origin;
 use crate::service::Service;
 
 /// How many operations may be under way on other shards; more are refused as busy.
-const REMOTE_MAX: usize = 65_536;
+const REMOTE_MAX: usize = 98_304;
 
-/// The same for those who only watch. Each partition of each long poll does, for as long as nothing
-/// comes, and they must leave room for what moves.
+/// The same for those who only watch. Each partition that is polled has one, for as long as nothing
+/// comes, and they must leave room for what moves. A third of these may have outlasted their polls (`kafka/tails.rs`).
 const REMOTE_WATCHED_MAX: usize = REMOTE_MAX / 2;
 
 impl<S: Storage, V: Service> Shard<S, V> {
@@ -34,8 +34,9 @@ impl<S: Storage, V: Service> Shard<S, V> {
         if shard != self.config.shard {
             return self.ask_shard(shard, origin, group, op);
         }
-        // A consumer's poll reads, watches and cancels on each of its partitions, of which one has moved.
-        let mut needs_step = !matches!(op, Op::Fetch(_) | Op::WatchOffset { .. });
+        // A consumer's poll may read and watch many partitions, of which one has moved.
+        let mut needs_step =
+            !matches!(op, Op::Fetch(_) | Op::WatchOffset { .. } | Op::WatchTail(_));
         let is_here = self.on_partition(now, group, |partition, env| {
             partition.handle_op(env, origin, op);
             needs_step |= partition.needs_step_after_read();
@@ -50,7 +51,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
 
     fn ask_shard(&mut self, to: ShardId, origin: Origin, group: GroupId, op: Op) {
         let most = match op {
-            Op::WatchOffset { .. } | Op::WatchIndex { .. } => REMOTE_WATCHED_MAX,
+            Op::WatchOffset { .. } | Op::WatchTail(_) | Op::WatchIndex { .. } => REMOTE_WATCHED_MAX,
             _ => REMOTE_MAX,
         };
         if self.remote.len() >= most {

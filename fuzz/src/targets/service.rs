@@ -215,7 +215,7 @@ fn service(budget: Budget) -> KafkaService {
         },
         seed: 7,
     });
-    KafkaService::new(desk, budget)
+    KafkaService::new(desk, budget, 1)
 }
 
 /// What is said to a node: a byte of which connection and what, then as many bytes of a frame as

@@ -175,7 +175,7 @@ impl Nodes {
                 seed,
             });
             let pool = BufferPool::new(Budget::new(64 << 20), 4096);
-            let service = KafkaService::new(desk, pool.budget().clone());
+            let service = KafkaService::new(desk, pool.budget().clone(), shape.shards);
             let shard = Shard::open(config, store, recovered, pool, service, now);
             node.shards.push(shard.unwrap());
         }

@@ -13,7 +13,8 @@ fn fetch_of(sizes: &[usize], max_bytes: usize) -> (Vec<usize>, usize) {
     let (mut asked, mut looks) = (bench.asked(), 0);
     while let Some((id, group, op)) = asked.pop() {
         let Op::Fetch(op) = op else {
-            panic!("{op:?}");
+            assert!(matches!(op, Op::WatchTail(_)), "{op:?}");
+            continue;
         };
         looks += usize::from(op.must_progress || op.max_bytes > 0);
         let result = match sizes[usize::try_from(group.0 - 1).unwrap()] {

@@ -76,6 +76,7 @@ fn a_poll_that_had_no_memory_does_not_wait_for_further_records() {
             next_offset: Offset::ZERO,
             high_watermark: Offset(high_watermark),
             log_start_offset: Offset::ZERO,
+            leader_epoch: LeaderEpoch::ZERO,
         };
         bench.answer(id, Ok(Outcome::Fetched(nothing)));
         assert!(bench.response().is_none(), "its client would spin");

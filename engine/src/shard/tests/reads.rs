@@ -135,3 +135,28 @@ fn f75_many_small_batches_are_charged_while_they_are_held() {
     held.spans.truncate(1);
     assert_eq!(cluster.memory_used(1), before);
 }
+
+#[test]
+fn a_tail_is_watched_until_a_fetch_would_tell_anything_else() {
+    let changes: [fn(&mut Cluster); 5] = [
+        |it| drop(it.ask(1, produce("b"))),
+        |it| drop(it.ask(1, Op::DeleteRecords { before: None })),
+        |it| drop(it.ask(1, Op::Transfer { to: None })),
+        |it| it.cut(1),
+        Cluster::drop_group,
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut cluster = Cluster::new(3);
+        cluster.elect(1);
+        cluster.ask(1, produce("a"));
+        let watch = Op::WatchTail(fetched(&mut cluster, 1, 1).tail());
+        let early = cluster.submit(1, watch.clone());
+        cluster.run(Duration::from_secs(5));
+        assert_eq!(cluster.answer(early), None);
+        change(&mut cluster);
+        cluster.run(Duration::from_secs(5));
+        assert_eq!(cluster.answer(early), Some(Ok(Outcome::Moved)), "{number}");
+        let late = cluster.submit(1, watch);
+        assert!(cluster.answer(late).is_some(), "{number}");
+    }
+}

@@ -179,7 +179,7 @@ impl World {
             },
             seed: self.rng.u64(..),
         });
-        KafkaService::new(desk, budget)
+        KafkaService::new(desk, budget, self.plan.shards_of(id))
     }
 
     /// The power of a node is cut: what was not durable survives by chance.

@@ -43,8 +43,8 @@ impl Default for FetchRequest {
             min_bytes: 0,
             max_bytes: i32::MAX,
             isolation: IsolationLevel::ReadUncommitted,
-            session_id: 0,
-            session_epoch: -1,
+            session_id: Self::NO_SESSION,
+            session_epoch: Self::FINAL_EPOCH,
             topics: Vec::new(),
             forgotten_topics: Vec::new(),
             rack_id: StrBytes::new(),
@@ -199,6 +199,21 @@ const PARTITION_RESPONSE_BYTES_MIN: usize = 24;
 const ABORTED_TRANSACTION_BYTES_MIN: usize = 16;
 
 impl FetchRequest {
+    /// The `session_id` that names none (KIP-227).
+    pub const NO_SESSION: i32 = 0;
+
+    /// The `session_epoch` of a request that names all its partitions and asks for a new session.
+    pub const INITIAL_EPOCH: i32 = 0;
+
+    /// The `session_epoch` of one that names all and wants none. Both end the session of their `session_id`.
+    pub const FINAL_EPOCH: i32 = -1;
+
+    /// The `session_epoch` of a session's next request: 1 and up, and 1 again behind the largest.
+    #[must_use]
+    pub fn next_epoch(epoch: i32) -> i32 {
+        epoch.checked_add(1).unwrap_or(1)
+    }
+
     /// Reads the body of a request that begins at byte `at` of its frame.
     ///
     /// # Errors

@@ -6,13 +6,14 @@ use bytes::Bytes;
 use highwater_record::{Budget, Charge};
 
 use super::refusals::Refusals;
+use super::session::Session;
 
 /// How many requests of one connection may be on their way. The server stops reading before
 /// that; a connection that passes it all the same is closed.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 64;
 
 /// How many bytes a connection may have of requests that are not answered, and again of answers that it has
-/// not taken, those to fetches aside (RULES.md 6.2). With more of the first the server stops reading; with
+/// not taken, fetched batches aside (RULES.md 6.2). With more of the first the server stops reading; with
 /// more of the second it is closed. One alone may be larger.
 pub const CONNECTION_BYTES_MAX: usize = 32 << 20;
 
@@ -32,6 +33,7 @@ pub(crate) struct Connection {
     /// Of large answers, once there was one.
     untaken: Option<Budget>,
     pub(crate) refusals: Refusals,
+    pub(crate) session: Option<Session>,
 }
 
 #[derive(Debug)]

@@ -187,12 +187,8 @@ impl FetchHandler {
         if self.request.replica_id >= 0 && !mutant!(ReplicaIdBelieved) {
             return Some(ErrorCode::InvalidRequest);
         }
-        if matches!(self.request.isolation, IsolationLevel::Invalid(_)) {
-            return Some(ErrorCode::InvalidRequest);
-        }
-        // No sessions are kept: 0 is given to all who ask for one (KIP-227).
-        (self.request.session_id != 0 && self.request.session_epoch > 0)
-            .then_some(ErrorCode::FetchSessionIdNotFound)
+        matches!(self.request.isolation, IsolationLevel::Invalid(_))
+            .then_some(ErrorCode::InvalidRequest)
     }
 
     /// Says the same of every partition, as old versions have no place for it but there.
@@ -339,9 +335,7 @@ impl FetchHandler {
                 && !shards.insert(cx.tails.shard(place.group))
                 && let Some(tail) = cx.tails.get(place.group)
                 && tail.high_watermark == place.offset
-                && part
-                    .current_leader_epoch
-                    .is_none_or(|it| it == tail.leader_epoch)
+                && tail.check_epoch(part.current_leader_epoch).is_ok()
             {
                 cx.watch(at, place.group, tail);
                 part.state = State::Watched(place, Fetched::nothing(place.offset, tail));
@@ -410,7 +404,7 @@ fn respond(error: ErrorCode, topics: Vec<FetchTopicResponse<Vec<Bytes>>>) -> Ste
         FetchResponse {
             throttle_time_ms: 0,
             error,
-            session_id: 0,
+            session_id: FetchRequest::NO_SESSION,
             topics,
         }
         .into(),
@@ -492,29 +486,15 @@ mod tests {
     }
 
     #[test]
-    fn who_poses_as_a_replica_or_names_a_session_is_refused() {
+    fn who_poses_as_a_replica_or_names_no_isolation_level_is_refused() {
         let good = FetchRequest::default();
         let refusal = |request| FetchHandler::new(request).refusal();
         assert_eq!(refusal(good.clone()), None);
-        let wants_a_session = FetchRequest {
-            session_epoch: 0,
-            ..good.clone()
-        };
-        assert_eq!(refusal(wants_a_session), None);
         let replica = FetchRequest {
             replica_id: 0,
             ..good.clone()
         };
         assert_eq!(refusal(replica), Some(ErrorCode::InvalidRequest));
-        let in_a_session = FetchRequest {
-            session_id: 5,
-            session_epoch: 1,
-            ..good.clone()
-        };
-        assert_eq!(
-            refusal(in_a_session),
-            Some(ErrorCode::FetchSessionIdNotFound)
-        );
         let isolated = FetchRequest {
             isolation: IsolationLevel::Invalid(2),
             ..good

@@ -7,6 +7,7 @@ use highwater_record::Budget;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use super::refusals::Refusals;
+use super::session::Session;
 use super::tails::{Joined, Tails};
 use crate::config::TopicConfigs;
 use crate::io::Now;
@@ -50,6 +51,8 @@ pub(crate) struct Context<'a> {
     pub(crate) budget: &'a Budget,
     /// What the request's connection was refused.
     pub(crate) refusals: &'a mut Refusals,
+    /// Its fetch session.
+    pub(super) session: &'a mut Option<Session>,
     pub(super) tails: &'a mut Tails,
     pub(super) joined: &'a mut Joined,
     pub(super) ops: &'a mut OpQueue,

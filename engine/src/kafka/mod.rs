@@ -16,6 +16,7 @@ mod produce;
 mod quorum;
 mod refusals;
 mod service;
+mod session;
 mod tails;
 #[cfg(test)]
 mod tests;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_consensus::{LogIndex, NodeId};
 use highwater_protocol::{
-    ApiKey, ErrorCode, HeaderError, Request, RequestHeader, Response, api_versions_response,
-    encode_unsupported_api_versions,
+    ApiKey, ErrorCode, FetchRequest, FetchResponse, HeaderError, Request, RequestHeader, Response,
+    api_versions_response, encode_unsupported_api_versions,
     messages::{
         ApiVersionsRequest, ApiVersionsResponse, Coordinator, FindCoordinatorRequest,
         FindCoordinatorResponse, StrBytes,
@@ -17,17 +17,19 @@ use highwater_record::{Budget, Buffer};
 
 use super::cluster::Desk;
 use super::connection::{Connection, Outgoing, RequestId};
-use super::fetch::FetchHandler;
 use super::handler::{Asked, Context, Directory, Handler, Step};
 use super::offsets::{EpochEnds, ListOffsets, QuestionHandler};
 use super::produce::ProduceHandler;
 use super::quorum::Quorums;
-use super::refusals::Refusals;
+use super::session::Sessions;
 use super::tails::{Joined, Tails};
 use crate::io::{ConnId, LeaderHint, Now};
 use crate::memory::{UNCHARGED_BYTES_MAX, charge_held, heap_bytes, with_charge};
 use crate::ops::{GroupId, OpId, OpQueue, OpResult};
 use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
+
+/// Fetch sessions may take this part of a node's memory, beside it: of 256 MiB, for some 100,000 partitions.
+const SESSIONS_DIVISOR: usize = 16;
 
 /// Who knows the cluster's topics and nodes, and answers the requests about them.
 ///
@@ -123,6 +125,7 @@ pub struct KafkaService<C = Desk> {
     /// Operations asked by handlers: by which request, and for which place in it.
     asked: BTreeMap<OpId, (RequestId, usize)>,
     tails: Tails,
+    sessions: Sessions,
     deadlines: BTreeSet<(Duration, RequestId)>,
     requests: u64,
     outputs: VecDeque<ServiceOutput>,
@@ -159,12 +162,16 @@ enum Route {
 }
 
 /// Every kind of request has its rule here: a new one does not compile without.
-fn route(version: i16, request: Request<Buffer>) -> Route {
+fn route(
+    version: i16,
+    request: Request<Buffer>,
+    fetch: impl FnOnce(FetchRequest) -> Route,
+) -> Route {
     match request {
         Request::Produce(request) => {
             Route::Handler(Box::new(ProduceHandler::new(request, version)))
         }
-        Request::Fetch(request) => Route::Handler(Box::new(FetchHandler::new(request))),
+        Request::Fetch(request) => fetch(request),
         Request::ListOffsets(request) => {
             let question = ListOffsets { request, version };
             Route::Handler(Box::new(QuestionHandler::new(question)))
@@ -246,6 +253,7 @@ impl<C: Cluster> KafkaService<C> {
     pub fn new(cluster: C, budget: Budget, shards: u16) -> Self {
         Self {
             cluster,
+            sessions: Sessions::new(budget.limit() / SESSIONS_DIVISOR / usize::from(shards.max(1))),
             budget,
             connections: BTreeMap::new(),
             running: BTreeMap::new(),
@@ -267,6 +275,12 @@ impl<C: Cluster> KafkaService<C> {
     #[must_use]
     pub fn requests_running(&self) -> usize {
         self.running.len()
+    }
+
+    /// Where polls are told that a group ends, without its being asked.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn tail(&self, group: GroupId) -> Option<crate::Tail> {
+        self.tails.get(group)
     }
 
     /// Takes the next request of a connection in, if the connection still takes any.
@@ -297,7 +311,7 @@ impl<C: Cluster> KafkaService<C> {
             open: BTreeMap::new(),
             joined: Joined::new(id),
         };
-        match route(header.version, request) {
+        match route(header.version, request, |it| self.route_fetch(conn, it)) {
             Route::Answer(response) => {
                 self.running.insert(id, running);
                 self.finish(id, Some(response), ops);
@@ -313,6 +327,14 @@ impl<C: Cluster> KafkaService<C> {
             }
         }
         self.take_cluster_outputs(ops);
+    }
+
+    fn route_fetch(&mut self, conn: ConnId, request: FetchRequest) -> Route {
+        let held = &mut self.connections.entry(conn).or_default().session;
+        match self.sessions.handler(held, request) {
+            Ok(handler) => Route::Handler(handler),
+            Err(code) => Route::Answer(FetchResponse::failed(code).into()),
+        }
     }
 
     /// Steps a request's handler and does what it wants.
@@ -331,14 +353,14 @@ impl<C: Cluster> KafkaService<C> {
         };
         let mut handler = slot.take().expect("a handler is stepped once at a time");
         let mut asked = Vec::new();
-        let mut none = Refusals::default();
         let connection = self.connections.get_mut(&running.conn);
-        let refusals = connection.map_or(&mut none, |connection| &mut connection.refusals);
+        let connection = connection.expect("a request ends with its connection");
         let mut cx = Context {
             now,
             directory: &self.cluster,
             budget: &self.budget,
-            refusals,
+            refusals: &mut connection.refusals,
+            session: &mut connection.session,
             tails: &mut self.tails,
             joined: &mut running.joined,
             ops,
@@ -398,26 +420,25 @@ impl<C: Cluster> KafkaService<C> {
                 |error| tracing::error!(conn = conn.0, %error, "an answer cannot be encoded"),
             )
             .ok()?;
-        let bytes: usize = chunks.iter().map(Bytes::len).sum();
-        let charge = match response {
-            _ if bytes <= UNCHARGED_BYTES_MAX => None,
-            Response::Fetch(fetched) => {
-                // The batches go first, with what they were charged when they were read.
-                let parts = fetched.topics.into_iter().flat_map(|it| it.partitions);
-                let batches = parts.flat_map(|it| it.records).map(|it| it.len());
-                charge_held(&self.budget, heap_bytes(batches))
-            }
-            _ => {
-                let Some(charge) = self.connections.get_mut(&conn)?.charge(bytes) else {
-                    tracing::debug!(conn = conn.0, "too many answers are not taken");
-                    return None;
-                };
-                Some(charge)
-            }
-        };
-        if let (Some(charge), Some(last)) = (charge, chunks.last_mut()) {
-            *last = with_charge(std::mem::take(last), charge);
+        let mut bytes: usize = chunks.iter().map(Bytes::len).sum();
+        if bytes <= UNCHARGED_BYTES_MAX {
+            return Some(chunks);
         }
+        let last = chunks.last_mut()?;
+        if let Response::Fetch(fetched) = response {
+            // The batches go first, with what they were charged when they were read.
+            let parts = fetched.topics.into_iter().flat_map(|it| it.partitions);
+            let batches = parts.flat_map(|it| it.records).map(|it| it.len());
+            let held = heap_bytes(batches.inspect(|len| bytes -= len));
+            if let Some(charge) = charge_held(&self.budget, held) {
+                *last = with_charge(std::mem::take(last), charge);
+            }
+        }
+        let Some(charge) = self.connections.get_mut(&conn)?.charge(bytes) else {
+            tracing::debug!(conn = conn.0, "too many answers are not taken");
+            return None;
+        };
+        *last = with_charge(std::mem::take(last), charge);
         Some(chunks)
     }
 

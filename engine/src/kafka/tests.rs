@@ -28,6 +28,7 @@ use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 mod limits;
 mod memory;
 mod polls;
+mod sessions;
 
 const CONN: ConnId = ConnId(1);
 const WALL_MS: i64 = 1_700_000_000_000;

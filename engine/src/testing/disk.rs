@@ -162,6 +162,7 @@ impl Disk {
                 tail_cache_idle: Some(Duration::from_secs(1)),
                 in_place_bytes: self.rng.usize(0..20_000),
                 writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..8)),
+                large_bytes_at_once: self.rng.usize(0..500_000),
                 map_sealed: self.rng.bool(),
                 recycle_bytes: self.rng.u64(0..1_000_000),
                 // Without one, writes run into a full disk more often.

@@ -548,6 +548,9 @@ impl World {
         let due = [deadline, node.disk.next_due(at.shard)];
         let due = due.into_iter().flatten().min();
         self.observe(at)?;
+        if !turn.more {
+            self.observe_tails(at)?;
+        }
         for output in outputs.drain(..) {
             self.output(at, output)?;
         }

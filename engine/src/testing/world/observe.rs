@@ -8,7 +8,7 @@ use super::super::oracle::{Violation, demand};
 use super::nodes::POOL_BYTES;
 use super::{Place, World};
 use crate::kafka::REQUESTS_IN_FLIGHT_MAX;
-use crate::{GroupId, LogIndex, NodeId, PRODUCER_BATCHES_MAX, ReplicaStatus};
+use crate::{GroupId, LogIndex, NodeId, PRODUCER_BATCHES_MAX, ReplicaStatus, Tail};
 
 impl World {
     /// Looks at the replicas of a shard that has taken a turn.
@@ -27,6 +27,26 @@ impl World {
             }
             if let Some(before) = before {
                 self.note_change(at.node, group, &before, &status);
+            }
+        }
+        Ok(())
+    }
+
+    /// What a shard that has nothing left to do would tell polls of its own partitions, without asking them.
+    pub(super) fn observe_tails(&mut self, at: Place) -> Result<(), Violation> {
+        let running = self.running(at).expect("it has taken a turn");
+        for (group, status) in &running.seen {
+            if let (Some(kept), Some(status)) = (running.shard.service().tail(*group), status) {
+                let tail = Tail {
+                    high_watermark: status.high_watermark,
+                    log_start_offset: status.log_start_offset,
+                    leader_epoch: status.leader_epoch,
+                };
+                demand(
+                    status.is_leader && kept == tail,
+                    "a tail that is watched is its leader's",
+                    || format!("{} keeps {kept:?} of {group}: {status:?}", at.node),
+                )?;
             }
         }
         Ok(())

@@ -9,8 +9,9 @@ mod cluster;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use cluster::{Acknowledged, Cluster, Load, check_records, describe, say, wait_for};
-use highwater_client::{TopicName, blocking};
+use cluster::{Acknowledged, Cluster, Load, PATIENCE, check_records, describe, say, wait_for};
+use highwater_client::{Offset, Record, StartAt, TopicName, TopicPartition, blocking};
+use rustix::process::Signal;
 use serde_json::Value;
 
 const KILLS: u32 = 10;
@@ -43,6 +44,47 @@ fn consume_waits_for_the_successor_of_a_leader_that_has_just_died() {
     cluster.node(2).kill();
     let read = cluster.highwater(&["consume", "t", "--transport", "tcp"]);
     assert!(read.status.success(), "{read:?}");
+}
+
+/// Each node leads enough of them for a fetch session, in which all are quiet but the one that was written last.
+#[test]
+fn a_consumer_of_many_quiet_partitions_follows_seeks_and_leaders() {
+    const MANY: u32 = 60;
+    let _alone = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cluster = Cluster::start(&["node.shards=2"]);
+    let topic = cluster.create_topic("t", MANY, &[]);
+    // Two clients, so that the consumer does not learn of leaders from the producer.
+    let producer = cluster.client().producer(|it| it);
+    let mut consumer = cluster.client().consumer(|it| it);
+    consumer.assign_topic(&topic, StartAt::Earliest).unwrap();
+    let next = |consumer: &mut blocking::Consumer| {
+        let record = consumer.recv_timeout(PATIENCE).unwrap().unwrap();
+        (record.partition.partition, record.offset.0)
+    };
+    let one_to_each = |consumer: &mut blocking::Consumer, offset| {
+        for partition in 0..MANY {
+            drop(
+                producer
+                    .send(Record::new(&topic).partition(partition))
+                    .unwrap(),
+            );
+            assert_eq!(next(consumer), (partition, offset));
+        }
+    };
+    one_to_each(&mut consumer, 0);
+    let first = TopicPartition::new("t", 0).unwrap();
+    assert_eq!(consumer.position(&first), Some(Offset(1)));
+    consumer.seek(&first, StartAt::Earliest).unwrap();
+    assert_eq!(next(&mut consumer), (0, 0));
+    one_to_each(&mut consumer, 1);
+    cluster.node(1).signal(Signal::STOP);
+    one_to_each(&mut consumer, 2);
+    cluster.node(1).signal(Signal::CONT);
+    cluster.node(2).kill();
+    one_to_each(&mut consumer, 3);
+    cluster.node(2).start();
+    cluster.node(0).stop();
+    one_to_each(&mut consumer, 4);
 }
 
 fn leaders_die(shards: &str) {

@@ -2,6 +2,7 @@
 //! taken. Driven by whoever polls it.
 
 mod answers;
+mod session;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -20,6 +21,7 @@ use highwater_record::{BatchLimits, Offset, TopicName, TopicPartition};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 
+use self::session::Session;
 use super::buffer::{Fetched, NextBatch};
 use super::{ConsumedRecord, ConsumerOptions, StartAt};
 use crate::cluster::{Backoff, Cluster, Lane, TopicDescription};
@@ -38,6 +40,7 @@ enum Event {
         connection: Result<Connection, ConnectError>,
     },
     Fetched {
+        broker: i32,
         fetch: u64,
         asked: Vec<Asked>,
         answer: Answer,
@@ -127,7 +130,10 @@ pub(super) struct Fetcher {
     options: ConsumerOptions,
     lane: Lane,
     limits: BatchLimits,
+    /// All but those that are quiet in a session.
     partitions: BTreeMap<TopicPartition, Assigned>,
+    /// By broker.
+    sessions: BTreeMap<i32, Session>,
     /// The partition whose turn it is.
     current: Option<TopicPartition>,
     /// Its records of the batch that was opened last. They are given out before anything else is
@@ -140,6 +146,8 @@ pub(super) struct Fetcher {
     /// The fetches that are on the way: of each broker at most one.
     fetching: BTreeMap<i32, Fetching>,
     watching: bool,
+    /// When all that rest go on: as soon as one of them may.
+    rest_ends: Option<Instant>,
     next_fetch: u64,
     refreshing: bool,
     refresh_wanted: bool,
@@ -151,6 +159,7 @@ impl fmt::Debug for Fetcher {
         formatter
             .debug_struct("Fetcher")
             .field("partitions", &self.partitions)
+            .field("sessions", &self.sessions)
             .finish_non_exhaustive()
     }
 }
@@ -196,6 +205,14 @@ impl Assigned {
         }
     }
 
+    fn asked_at(&self, partition: &TopicPartition, offset: Offset) -> Asked {
+        Asked {
+            partition: partition.clone(),
+            epoch: self.epoch,
+            offset,
+        }
+    }
+
     fn is_of(&self, topic: &TopicDescription) -> bool {
         self.topic_id
             .is_none_or(|id| id == topic.id || id.is_nil() || topic.id.is_nil())
@@ -229,12 +246,14 @@ impl Fetcher {
             lane,
             limits: BatchLimits::consumer(),
             partitions: BTreeMap::new(),
+            sessions: BTreeMap::new(),
             current: None,
             opened: VecDeque::new(),
             batches_until_ask: 0,
             next_epoch: 0,
             fetching: BTreeMap::new(),
             watching: false,
+            rest_ends: None,
             next_fetch: 0,
             refreshing: false,
             refresh_wanted: false,
@@ -245,23 +264,34 @@ impl Fetcher {
     pub(super) fn assign(&mut self, partition: TopicPartition, start: StartAt) {
         let assigned = Assigned::new(start, self.next_epoch);
         self.next_epoch += 1;
-        self.forget_opened(&partition);
+        self.unassign(&partition);
         self.partitions.insert(partition, assigned);
     }
 
     pub(super) fn unassign(&mut self, partition: &TopicPartition) {
-        self.forget_opened(partition);
+        // A broker would not tell again where the partition ends.
+        for session in self.sessions.values_mut() {
+            session.dissolve(&mut self.partitions);
+        }
         self.partitions.remove(partition);
-    }
-
-    fn forget_opened(&mut self, partition: &TopicPartition) {
         if self.current.as_ref() == Some(partition) {
             self.opened.clear();
         }
     }
 
     pub(super) fn assigned(&self) -> impl Iterator<Item = &TopicPartition> {
-        self.partitions.keys()
+        let mut all: Vec<_> = self.all().flat_map(BTreeMap::keys).collect();
+        all.sort();
+        all.into_iter()
+    }
+
+    /// Each partition is in one of these.
+    fn all(&self) -> impl Iterator<Item = &BTreeMap<TopicPartition, Assigned>> {
+        std::iter::once(&self.partitions).chain(self.sessions.values().map(|it| &it.quiet))
+    }
+
+    fn get(&self, partition: &TopicPartition) -> Option<&Assigned> {
+        self.all().find_map(|it| it.get(partition))
     }
 
     pub(super) fn seek(
@@ -269,7 +299,7 @@ impl Fetcher {
         partition: &TopicPartition,
         to: StartAt,
     ) -> Result<(), ConsumeError> {
-        if !self.partitions.contains_key(partition) {
+        if self.get(partition).is_none() {
             let partition = partition.clone();
             return Err(ConsumeError::NotAssigned { partition });
         }
@@ -281,12 +311,12 @@ impl Fetcher {
         let opened = self.opened.front();
         match opened.filter(|record| record.partition == *partition) {
             Some(record) => Some(record.offset),
-            None => self.partitions.get(partition)?.position(),
+            None => self.get(partition)?.position(),
         }
     }
 
     pub(super) fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
-        self.partitions.get(partition)?.high_watermark
+        self.get(partition)?.high_watermark
     }
 
     /// The next record. Takes the answers that have come, asks for more where there is room, and
@@ -299,7 +329,7 @@ impl Fetcher {
         if let Some(record) = self.opened.pop_front() {
             return Poll::Ready(Ok(record));
         }
-        if self.partitions.is_empty() {
+        if self.all().all(BTreeMap::is_empty) {
             return Poll::Ready(Err(ConsumeError::NothingAssigned));
         }
         loop {
@@ -404,9 +434,13 @@ impl Fetcher {
         if self.buffered_bytes() >= self.options.prefetch_bytes {
             return;
         }
-        let share = self.options.prefetch_bytes / self.partitions.len().max(1);
-        let mut by_leader: BTreeMap<i32, Wanted> = BTreeMap::new();
+        let share =
+            self.options.prefetch_bytes / self.all().map(BTreeMap::len).sum::<usize>().max(1);
         let (metadata, now) = (self.cluster.metadata(), Instant::now());
+        let max_wait = self.options.max_wait;
+        let is_stale =
+            |answered_at: Option<Instant>| answered_at.is_none_or(|at| at + max_wait <= now);
+        let mut by_leader = self.wanted_by_sessions(metadata.generation, is_stale);
         let mut replaced = Vec::new();
         for (partition, assigned) in &self.partitions {
             let Place::At(offset) = assigned.place else {
@@ -429,15 +463,9 @@ impl Fetcher {
                 }
                 Some(leader) => {
                     let wanted = by_leader.entry(leader).or_default();
-                    let is_stale = assigned
-                        .answered_at
-                        .is_none_or(|at| at + self.options.max_wait <= now);
-                    wanted.is_due |= is_stale || assigned.high_watermark > Some(offset);
-                    wanted.asked.push(Asked {
-                        partition: partition.clone(),
-                        epoch: assigned.epoch,
-                        offset,
-                    });
+                    wanted.is_due |=
+                        is_stale(assigned.answered_at) || assigned.high_watermark > Some(offset);
+                    wanted.asked.push(assigned.asked_at(partition, offset));
                 }
                 None => self.refresh_wanted = true,
             }
@@ -447,12 +475,35 @@ impl Fetcher {
             // A broker holds a fetch that finds nothing, and gets no second one meanwhile: what was left
             // out would run dry, and stay so for `max_wait`.
             if wanted.is_due || !wanted.leaves_out {
+                let session = self.sessions.entry(leader).or_default();
+                session.begin(wanted.asked.len(), metadata.generation);
                 self.fetch(leader, wanted.asked);
             }
         }
         if self.refresh_wanted && !self.refreshing {
             self.refresh();
         }
+    }
+
+    /// The brokers that are to be asked for their quiet partitions, if for no others.
+    fn wanted_by_sessions(
+        &mut self,
+        generation: u64,
+        is_stale: impl Fn(Option<Instant>) -> bool,
+    ) -> BTreeMap<i32, Wanted> {
+        let mut by_leader = BTreeMap::<_, Wanted>::new();
+        for (&broker, session) in &mut self.sessions {
+            if self.fetching.contains_key(&broker) {
+                continue;
+            }
+            if session.generation != generation {
+                // Any of them may have another leader, or be of another topic.
+                session.dissolve(&mut self.partitions);
+            } else if !session.quiet.is_empty() {
+                by_leader.entry(broker).or_default().is_due = is_stale(session.answered_at);
+            }
+        }
+        by_leader
     }
 
     fn fetch(&mut self, broker: i32, mut asked: Vec<Asked>) {
@@ -489,20 +540,26 @@ impl Fetcher {
         connection: Result<Connection, ConnectError>,
     ) {
         asked.retain(|asked| current_mut(&mut self.partitions, asked).is_some());
+        let session = self.sessions.entry(broker).or_default();
         let connection = match connection {
-            Ok(connection) if !asked.is_empty() => connection,
-            Ok(_) => return self.ended(fetch),
+            Ok(connection) if !asked.is_empty() || !session.quiet.is_empty() => connection,
+            Ok(_) => {
+                session.dissolve(&mut self.partitions);
+                return self.ended(fetch);
+            }
             Err(error) => {
                 self.ended(fetch);
-                return self.fetched(&asked, Err(error.into()));
+                return self.fetched(broker, asked, Err(error.into()));
             }
         };
+        let mut request = fetch_request(&asked, &self.options);
+        session.sign(&mut request, &asked);
         self.enter(broker, fetch, Stage::Asked);
-        let request = fetch_request(&asked, &self.options);
         let timeout = self.cluster.options.request_timeout + self.options.max_wait;
         self.events.push(Box::pin(async move {
             let answer = connection.call_within(&request, timeout).await;
             Event::Fetched {
+                broker,
                 fetch,
                 asked,
                 answer,
@@ -568,11 +625,17 @@ impl Fetcher {
     /// are any. The new epoch makes the answer worthless, should one come.
     fn release_moved(&mut self, broker: i32, fetch: u64) -> bool {
         let metadata = self.cluster.metadata();
-        let mut any = false;
-        for (of, assigned) in &mut self.partitions {
+        let has_moved = |of: &TopicPartition| {
             let leader = metadata.leader(&of.topic, of.partition);
-            let moved = leader.is_some_and(|leader| leader != broker);
-            if assigned.asked && assigned.fetched_from == Some(fetch) && moved {
+            leader.is_some_and(|leader| leader != broker)
+        };
+        let session = self.sessions.entry(broker).or_default();
+        let mut any = session.quiet.keys().any(has_moved);
+        if any {
+            session.dissolve(&mut self.partitions);
+        }
+        for (of, assigned) in &mut self.partitions {
+            if assigned.asked && assigned.fetched_from == Some(fetch) && has_moved(of) {
                 assigned.asked = false;
                 assigned.epoch = self.next_epoch;
                 self.next_epoch += 1;
@@ -594,11 +657,7 @@ impl Fetcher {
                 continue;
             }
             assigned.asked = true;
-            asked.push(Asked {
-                partition: partition.clone(),
-                epoch: assigned.epoch,
-                offset: Offset::ZERO,
-            });
+            asked.push(assigned.asked_at(partition, Offset::ZERO));
             queries.push(OffsetQuery {
                 partition: partition.clone(),
                 timestamp,
@@ -617,8 +676,7 @@ impl Fetcher {
     fn refresh(&mut self) {
         self.refreshing = true;
         self.refresh_wanted = false;
-        let mut topics: Vec<TopicName> =
-            self.partitions.keys().map(|of| of.topic.clone()).collect();
+        let mut topics: Vec<TopicName> = self.assigned().map(|of| of.topic.clone()).collect();
         topics.dedup();
         let cluster = Arc::clone(&self.cluster);
         self.events.push(unattended(async move {
@@ -633,6 +691,7 @@ impl Fetcher {
         self.batches_until_ask = 0;
         match event {
             Event::Rested => {
+                self.rest_ends = None;
                 for assigned in self.partitions.values_mut() {
                     assigned.resting = false;
                 }
@@ -657,12 +716,13 @@ impl Fetcher {
                 connection,
             } => self.connected(broker, fetch, asked, connection),
             Event::Fetched {
+                broker,
                 fetch,
                 asked,
                 answer,
             } => {
                 self.ended(fetch);
-                self.fetched(&asked, answer);
+                self.fetched(broker, asked, answer);
             }
         }
     }
@@ -682,9 +742,13 @@ impl Fetcher {
             return;
         };
         assigned.resting = true;
-        let wait = assigned.backoff.next();
+        let end = Instant::now() + assigned.backoff.next();
+        if self.rest_ends.is_some_and(|sooner| sooner <= end) {
+            return;
+        }
+        self.rest_ends = Some(end);
         self.events.push(Box::pin(async move {
-            tokio::time::sleep(wait).await;
+            tokio::time::sleep_until(end).await;
             Event::Rested
         }));
     }

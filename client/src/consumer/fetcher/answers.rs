@@ -39,14 +39,16 @@ impl Fetcher {
         }
     }
 
-    pub(super) fn fetched(&mut self, asked: &[Asked], answer: Answer) {
+    pub(super) fn fetched(&mut self, broker: i32, mut asked: Vec<Asked>, answer: Answer) {
         let answer = match answer {
             Ok(answer) if answer.error.is_none() => Ok(answer),
             Ok(answer) => Err(ConsumeErrorKind::Code(answer.error)),
             Err(error) => Err(ConsumeErrorKind::Call(error)),
         };
+        let mut session = self.sessions.remove(&broker).unwrap_or_default();
+        session.answered(answer.as_ref().ok(), &mut asked, &mut self.partitions);
         let answer = answer.as_ref().map(by_partition);
-        for asked in asked {
+        for asked in &asked {
             let Some(assigned) = current_mut(&mut self.partitions, asked) else {
                 continue;
             };
@@ -55,11 +57,19 @@ impl Fetcher {
             match &answer {
                 Ok(answer) => match answer.get(&(*partition, topic.as_str())) {
                     Some(found) => self.fetched_partition(asked, found),
+                    None if session.is_incremental() => {
+                        session.unchanged(asked, &mut self.partitions)
+                    }
                     None => self.rest(&asked.partition),
                 },
+                // Nothing is wrong with the partition, and the next fetch needs no session.
+                Err(ConsumeErrorKind::Code(
+                    ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch,
+                )) if session.is_incremental() => {}
                 Err(kind) => self.failed(asked, kind),
             }
         }
+        self.sessions.insert(broker, session);
     }
 
     fn fetched_partition(&mut self, asked: &Asked, found: &FetchPartitionResponse<Option<Bytes>>) {

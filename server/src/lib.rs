@@ -45,6 +45,7 @@ pub mod offline;
 mod peers;
 mod places;
 pub mod setup;
+mod shares;
 mod start;
 #[cfg(feature = "testing")]
 pub mod testing;

@@ -10,6 +10,7 @@ use highwater_record::{Buffer, TopicPartition};
 use tokio::sync::{Notify, oneshot};
 
 use crate::places::Located;
+use crate::shares::Share;
 
 /// One thing said to a shard's thread.
 #[derive(Debug)]
@@ -26,6 +27,8 @@ pub(crate) enum Mail {
         op: Op,
         /// Where the answer goes.
         reply: oneshot::Sender<OpResult>,
+        /// What it counts for until then, if it is an append.
+        share: Option<Share>,
     },
     /// Nobody waits for that answer any more.
     Forget {
@@ -85,9 +88,9 @@ pub(crate) enum Mail {
 }
 
 impl Mail {
-    /// Whether it ends the thread: whoever says so waits for that, and would not say it again.
+    /// Whether it ends the thread, or an operation that was taken: whoever says so would not say it again.
     fn is_end(&self) -> bool {
-        matches!(self, Mail::Stop | Mail::Abort)
+        matches!(self, Mail::Stop | Mail::Abort | Mail::Forget { .. })
     }
 }
 
@@ -100,7 +103,7 @@ pub(crate) struct ThreadReport {
     pub(crate) peers: Option<PeerCounters>,
 }
 
-/// More mail than this waits at its sender, save what ends the thread.
+/// More mail than this waits at its sender, save what ends something.
 pub(crate) const MAIL_MAX: usize = 64 * 1024;
 
 /// After how much mail those who wait for room try again: all of them do, so it must be worth it.
@@ -233,15 +236,15 @@ mod tests {
     use super::*;
 
     fn ticket(number: u64) -> Mail {
-        Mail::Forget {
+        Mail::Input(Input::LocalCancel {
             ticket: Ticket(number),
             group: GroupId(1),
-        }
+        })
     }
 
     fn number(mail: &Mail) -> u64 {
         match mail {
-            Mail::Forget { ticket, .. } => ticket.0,
+            Mail::Input(Input::LocalCancel { ticket, .. }) => ticket.0,
             other => panic!("{other:?}"),
         }
     }
@@ -270,11 +273,13 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_takes_what_ends_its_thread() {
+    fn a_full_queue_takes_what_ends_its_thread_or_an_operation() {
         let mailbox = Mailbox::new();
         for number in 0..MAIL_MAX {
             mailbox.send(ticket(number as u64)).unwrap();
         }
+        let (ticket, group) = (Ticket(0), GroupId(1));
+        mailbox.send(Mail::Forget { ticket, group }).unwrap();
         mailbox.send(Mail::Stop).unwrap();
         mailbox.send(Mail::Abort).unwrap();
     }

@@ -26,6 +26,7 @@ use crate::config::Config;
 use crate::counters::NodeCounters;
 use crate::mailbox::{Closed, Mail};
 use crate::metrics::exposition;
+use crate::shares::Share;
 use crate::start::{Common, Running, StartError, start};
 
 /// A batch that [`Node::append`] builds is no larger, in bytes.
@@ -153,7 +154,7 @@ impl NewRecord {
         }
     }
 
-    fn key_and_value(&self) -> (Option<&[u8]>, Option<&[u8]>) {
+    fn key_and_value(&self) -> KeyAndValue<'_> {
         (self.key.as_deref(), self.value.as_deref())
     }
 }
@@ -198,6 +199,11 @@ impl Node {
     /// on disk on a quorum. Gives the first one's offset; the others follow it. Calls that are under
     /// way at the same time share writes, and may be appended in any order.
     ///
+    /// Any number of tasks may call it. While a partition has a thirty-second of `limits.memory_bytes` under way, each
+    /// append counting in whole blocks of the disk, further ones wait their turn. While all partitions together have
+    /// three eighths, they are refused as [`NodeError::Busy`]. As with a bounded channel, a future that was begun keeps
+    /// its turn: poll it or drop it, or it holds up those behind it.
+    ///
     /// # Errors
     /// [`NodeError`]. After [`NodeError::Indefinite`], and if the future is dropped, the records
     /// may be there or not; after every other error they are not.
@@ -207,11 +213,16 @@ impl Node {
         records: &[NewRecord],
     ) -> Result<Offset, NodeError> {
         let group = self.locate(partition).await?;
-        let batch = build_batch(records, wall_ms(), |bytes| self.room(bytes))?;
+        let batch = plain_batch(records, wall_ms())?;
+        let (share, room) = self.room(group, batch.size()).await?;
+        let batch = write_batch(batch, room)?;
         let produce = Produce {
             batches: vec![batch],
         };
-        match self.ask(group, Op::Produce(produce)).await? {
+        match self
+            .ask_with(group, Op::Produce(produce), Some(share))
+            .await?
+        {
             Outcome::Produced { base_offset, .. } => Ok(base_offset),
             other => unreachable!("a produce is answered by Produced, not {other:?}"),
         }
@@ -264,8 +275,8 @@ impl Node {
     }
 
     /// Stops: leadership is handed over first, for a few seconds at most. Blocks until all
-    /// threads have ended; appends under way end with [`NodeError::Indefinite`], other calls with
-    /// [`NodeError::Failed`]. Its directory and ports are free then, though handles are left.
+    /// threads have ended; appends that are still undecided then end with [`NodeError::Indefinite`], other
+    /// calls with [`NodeError::Failed`]. Its directory and ports are free then, though handles are left.
     ///
     /// # Errors
     /// If the node had failed before: why.
@@ -289,13 +300,30 @@ impl Node {
 
     /// Memory of the node for a batch, on the terms of any client's: it leaves the log what that needs to
     /// write it.
-    fn room(&self, bytes: usize) -> Result<BufferMut, NodeError> {
-        let busy = || NodeError::Busy("the memory budget is exhausted".to_owned());
-        self.owner.common.requests.try_get(bytes).ok_or_else(busy)
+    async fn room(&self, group: GroupId, bytes: usize) -> Result<(Share, BufferMut), NodeError> {
+        let common = &self.owner.common;
+        let blocks = bytes.next_multiple_of(common.pool.alignment());
+        if let Some(share) = common.shares.take(group, blocks).await
+            && let Some(room) = common.requests.try_get(bytes)
+        {
+            return Ok((share, room));
+        }
+        // A caller who tries again at once would else never leave its thread to others.
+        self.pause(read::BUSY_PAUSE).await?;
+        Err(NodeError::Busy("the memory budget is exhausted".to_owned()))
     }
 
     /// Asks an operation of a group, wherever it lives on this node.
     async fn ask(&self, group: GroupId, op: Op) -> Result<Outcome, NodeError> {
+        self.ask_with(group, op, None).await
+    }
+
+    async fn ask_with(
+        &self,
+        group: GroupId,
+        op: Op,
+        share: Option<Share>,
+    ) -> Result<Outcome, NodeError> {
         let shard = self.shard_of(group);
         let ticket = Ticket(self.owner.tickets.fetch_add(1, Ordering::Relaxed));
         let (reply, answer) = oneshot::channel();
@@ -305,6 +333,7 @@ impl Node {
             group,
             op,
             reply,
+            share,
         };
         self.send(shard, mail).await?;
         let mut forget = Forget {
@@ -348,7 +377,7 @@ impl Drop for Forget<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
             let (ticket, group) = (self.ticket, self.group);
-            // A full or closed mailbox: it is answered to nobody then.
+            // A thread that has ended waits for nothing.
             let _ =
                 self.node.owner.common.mailboxes[self.shard].send(Mail::Forget { ticket, group });
         }
@@ -399,24 +428,31 @@ fn wall_ms() -> i64 {
     })
 }
 
-/// One batch of records that are made `now`, in milliseconds since the Unix epoch, written into the `room`
-/// that is given for so many bytes. That and the sums are the caller's work, whose cache has the bytes, and
-/// not the shard's.
-pub(crate) fn build_batch(
+type KeyAndValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+
+/// One batch of records that are made `now`, in milliseconds since the Unix epoch.
+pub(crate) fn plain_batch(
     records: &[NewRecord],
     now: i64,
-    room: impl FnOnce(usize) -> Result<BufferMut, NodeError>,
-) -> Result<Batch, NodeError> {
-    let wrong = |error: &dyn std::fmt::Display| NodeError::Records(error.to_string());
+) -> Result<PlainBatch<impl Iterator<Item = KeyAndValue<'_>> + Clone + Send>, NodeError> {
     let records = records.iter().map(NewRecord::key_and_value);
-    let batch = PlainBatch::new(now, records, BATCH_BYTES_MAX).map_err(|error| wrong(&error))?;
+    PlainBatch::new(now, records, BATCH_BYTES_MAX)
+        .map_err(|error| NodeError::Records(error.to_string()))
+}
+
+/// Writes a batch into a buffer that has room for it. That and the sums are the caller's work, whose cache has
+/// the bytes, and not the shard's.
+pub(crate) fn write_batch<'a>(
+    batch: PlainBatch<impl Iterator<Item = KeyAndValue<'a>> + Clone>,
+    mut buffer: BufferMut,
+) -> Result<Batch, NodeError> {
     let size = batch.size();
-    let mut buffer = room(size)?;
     batch.write(&mut buffer.spare_mut()[..size]);
     buffer.advance(size);
     buffer.sum_written();
     let bytes = buffer.freeze();
-    let header = BatchHeader::read(&bytes).map_err(|error| wrong(&error))?;
+    let header =
+        BatchHeader::read(&bytes).map_err(|error| NodeError::Records(error.to_string()))?;
     Ok(Batch { bytes, header })
 }
 

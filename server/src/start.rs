@@ -52,6 +52,7 @@ use crate::node::NodeError;
 use crate::peers::{Peers, outbox_limits, window_bytes};
 use crate::places::Places;
 use crate::setup::members_sum;
+use crate::shares::Shares;
 use crate::thread::{Clock, Ended, Parts, Thread};
 use crate::wall_clock;
 
@@ -152,6 +153,7 @@ pub(crate) struct Common {
     pub(crate) admission: Admission,
     pub(crate) mailboxes: Vec<Mailbox>,
     pub(crate) places: Places,
+    pub(crate) shares: Shares,
     pub(crate) clock: Clock,
     pub(crate) kafka: SocketAddr,
     pub(crate) metrics: SocketAddr,
@@ -175,6 +177,9 @@ impl Common {
             Ended::Misconfigured(reason) => self.fail(NodeError::Misconfigured(reason)),
         }
         self.mailboxes[usize::from(shard.0)].close();
+        if self.mailboxes.iter().all(Mailbox::is_closed) {
+            self.shares.close();
+        }
     }
 
     /// A node with a dead shard is no node: the others end too, whether or not its host looks.
@@ -221,6 +226,7 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
         seed: getrandom::u64().map_err(|error| StartError::System(error.to_string()))?,
         admission: Admission::new(admission_limits(&config)),
         places: Places::default(),
+        shares: Shares::new(pool.budget().limit()),
         clock: Clock::start(),
         last_known_wall_ms: wall_clock::read(&wall_clock::path(&config)),
         certificate_expiry_seconds: certificates.expiry_seconds().into(),

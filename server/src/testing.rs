@@ -49,7 +49,7 @@ use highwater_engine::testing::{Embedded, Fault, FaultKind, Lost, Plan, Violatio
 use highwater_engine::{Fetch, Fetched, GroupId, NodeId, Op, OpError, Outcome, Produce, ReadFrom};
 use highwater_record::{ALIGNMENT_MIN, BufferMut, Offset, TopicName, TopicPartition};
 
-use crate::node::{BUSY_PAUSE, FOLLOW_BYTES, build_batch, records_of};
+use crate::node::{BUSY_PAUSE, FOLLOW_BYTES, plain_batch, records_of, write_batch};
 use crate::{NewRecord, NodeError, Record};
 
 /// How long a call is waited for at most, in virtual time.
@@ -159,9 +159,9 @@ impl SimCluster {
         partition: &TopicPartition,
         records: &[NewRecord],
     ) -> Result<Offset, NodeError> {
-        let room = |bytes| Ok(BufferMut::unpooled(bytes, ALIGNMENT_MIN));
-        let batch = build_batch(records, self.world.wall_ms(), room)?;
-        let batches = vec![batch];
+        let batch = plain_batch(records, self.world.wall_ms())?;
+        let room = BufferMut::unpooled(batch.size(), ALIGNMENT_MIN);
+        let batches = vec![write_batch(batch, room)?];
         match self.ask(node, partition, Op::Produce(Produce { batches }))? {
             Outcome::Produced { base_offset, .. } => {
                 let mut offset = base_offset;

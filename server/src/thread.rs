@@ -35,6 +35,7 @@ use crate::clients::{Clients, Host, Terms, serve};
 use crate::mailbox::{Mail, Mailbox, NotTaken, ThreadReport};
 use crate::peers::Peers;
 use crate::places::{Located, Places};
+use crate::shares::Share;
 
 /// How much mail is taken before the next turn.
 const MAIL_PER_TURN_MAX: usize = 256;
@@ -113,7 +114,7 @@ pub(crate) struct Thread<S: Storage> {
 /// What belongs to the driver alone.
 #[derive(Default)]
 struct State {
-    asks: BTreeMap<Ticket, oneshot::Sender<OpResult>>,
+    asks: BTreeMap<Ticket, (oneshot::Sender<OpResult>, Option<Share>)>,
     requests: BTreeMap<ConnId, oneshot::Sender<Vec<Bytes>>>,
     /// Who waits for a replica to be there.
     awaiting: Vec<(GroupId, oneshot::Sender<()>)>,
@@ -338,14 +339,16 @@ impl<S: Storage + 'static> Thread<S> {
                 group,
                 op,
                 reply,
+                share,
             } => {
-                state.asks.insert(ticket, reply);
+                state.asks.insert(ticket, (reply, share));
                 self.shard
                     .borrow_mut()
                     .push(Input::Local { ticket, group, op });
             }
             Mail::Forget { ticket, group } => {
-                if state.asks.remove(&ticket).is_some() {
+                // It stays until it is answered: an append goes on, and so does its share.
+                if state.asks.contains_key(&ticket) {
                     let cancel = Input::LocalCancel { ticket, group };
                     self.shard.borrow_mut().push(cancel);
                 }
@@ -447,7 +450,8 @@ impl<S: Storage + 'static> Thread<S> {
                 } else if let Some(asked) = state.handing_over.get_mut(&ticket) {
                     asked.has_begun = true;
                 }
-                if let Some(reply) = state.asks.remove(&ticket) {
+                if let Some((reply, share)) = state.asks.remove(&ticket) {
+                    drop(share);
                     // Whoever asked may have left.
                     let _ = reply.send(result);
                 }
@@ -583,7 +587,7 @@ impl<S: Storage + 'static> Thread<S> {
         let is_done =
             state.handing_over.is_empty() && now >= state.told_at && !self.speaks_for_others();
         if is_done || shard.is_alone() || now >= stop_by {
-            state.ended = Some(Ended::Stopped);
+            state.ended.get_or_insert(Ended::Stopped);
             return;
         }
         let asked = state.handing_over.values();

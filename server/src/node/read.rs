@@ -35,7 +35,8 @@ impl Node {
         self.read_group(group, from, max_bytes).await
     }
 
-    /// Follows a partition's commits on this node's own replica, in order, from `from` on.
+    /// Follows a partition's commits on this node's own replica, in order, from `from` on. What it gives
+    /// is a handle of the node, and keeps it running as any does.
     #[must_use]
     pub fn follow(&self, partition: TopicPartition, from: Offset) -> Follow {
         Follow {

@@ -5,6 +5,7 @@ mod reads;
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use highwater_engine::CONTROLLER;
 use highwater_protocol::messages::{DeleteTopicState, DeleteTopicsRequest, StrBytes};
@@ -107,32 +108,48 @@ async fn shard_0_ends_last_since_it_speaks_for_the_others() {
     stopped.join().unwrap().unwrap();
 }
 
+const LITTLE_MEMORY: [(&str, &str); 2] = [
+    ("limits.memory_bytes", "8388608"),
+    ("limits.request_bytes", "2097152"),
+];
+
 /// Only its write frees what was appended, and that needs memory, too.
 #[tokio::test]
-async fn appends_beyond_the_budget_are_refused_and_the_others_written() {
-    const PARTITIONS: u32 = 2;
-    let options = [
-        ("limits.memory_bytes", "8388608"),
-        ("limits.request_bytes", "2097152"),
-    ];
-    let cluster = Cluster::start(1, &options);
+async fn appends_beyond_the_budget_wait_or_are_refused_and_the_others_written() {
+    let cluster = Cluster::start(1, &LITTLE_MEMORY);
     let node = &cluster.nodes[0];
-    node.ensure_topic("flights", PARTITIONS, &[]).await.unwrap();
-    let records = [NewRecord::new("UA", vec![7; 30_000])];
-    let append = async |number| {
-        let partition = TopicPartition::new("flights", number % PARTITIONS).unwrap();
-        node.append(&partition, &records).await
-    };
-    for _ in 0..5 {
-        let all = timeout(PATIENCE, join_all((0..2_000).map(append)));
+    node.ensure_topic("flights", 40, &[]).await.unwrap();
+    for (partitions, bytes, may_be_busy) in [(1, 10, false), (2, 30_000, false), (40, 30_000, true)]
+    {
+        let records = [NewRecord::new("UA", vec![7; bytes])];
+        let append = async |number: u32| {
+            let partition = TopicPartition::new("flights", number % partitions).unwrap();
+            node.append(&partition, &records).await
+        };
+        let all = timeout(PATIENCE, join_all((0..3_000).map(append)));
         let results = all.await.expect("each is answered");
         assert!(results.iter().any(Result::is_ok));
-        for result in results {
+        for error in results.into_iter().filter_map(Result::err) {
             assert!(
-                matches!(result, Ok(_) | Err(NodeError::Busy(_))),
-                "{result:?}"
+                may_be_busy && matches!(error, NodeError::Busy(_)),
+                "{error}"
             );
         }
+    }
+}
+
+#[tokio::test]
+async fn appends_that_are_given_up_count_until_they_are_decided() {
+    let cluster = Cluster::start(3, &LITTLE_MEMORY);
+    let (node, partition) = cluster.leader_of_a_topic().await;
+    for other in cluster.nodes.iter().filter(|it| it.id() != node.id()) {
+        other.abort().unwrap();
+    }
+    let records = [NewRecord::new("UA", vec![7; 100_000])];
+    for _ in 0..10 {
+        node.append(&partition, &records).now_or_never();
+        let end = node.replica(&partition).await.unwrap().log_end_offset;
+        assert!(end <= Offset(2), "{end}");
     }
 }
 

@@ -45,7 +45,9 @@ async fn a_panic_of_one_shard_closes_the_node_and_every_call_says_so() {
     let group = node.locate(&partition).await.unwrap();
     let mut follow = node.follow(partition.clone(), Offset::ZERO);
     let records = [NewRecord::new("UA", "1545")];
-    let mut broken = build_batch(&records, 0, |bytes| node.room(bytes)).unwrap();
+    let batch = plain_batch(&records, 0).unwrap();
+    let (_, room) = node.room(group, batch.size()).await.unwrap();
+    let mut broken = write_batch(batch, room).unwrap();
     broken.bytes = Buffer::new();
     let batches = vec![broken];
     let (followed, _) = tokio::join!(
@@ -90,4 +92,20 @@ async fn each_who_stops_a_node_waits_for_its_end() {
             });
         }
     });
+}
+
+#[tokio::test]
+async fn an_append_that_waits_its_turn_ends_with_the_node() {
+    let cluster = Cluster::start(1, &[]);
+    let (node, partition) = cluster.leader_of_a_topic().await;
+    let group = node.locate(&partition).await.unwrap();
+    let _all = node.owner.common.shares.take(group, usize::MAX).await;
+    let records = [NewRecord::new("UA", "1545")];
+    let mut append = pin!(node.append(&partition, &records));
+    assert!(poll!(&mut append).is_pending());
+    node.stop().unwrap();
+    assert!(matches!(
+        poll!(append),
+        Poll::Ready(Err(NodeError::Failed(_)))
+    ));
 }

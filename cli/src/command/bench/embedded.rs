@@ -37,8 +37,8 @@ pub(super) struct Arguments {
     /// Where to make a temporary folder. A run writes for all of its time, and is removed behind it.
     #[arg(long, value_name = "FOLDER", default_value = ".")]
     dir: PathBuf,
-    /// How many tasks append side by side, each one record after the other. A partition refuses more while
-    /// 64 MiB wait for it, fewer if memory is short, and that ends the run.
+    /// How many tasks append side by side, each one record after the other. They wait while their partition has
+    /// 8 MiB under way. More than 96 MiB in all partitions together are refused, and that ends the run.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     tasks: u32,
     /// The size of a record's value, in bytes. Half of the tasks are in a write while the others gather for
@@ -136,9 +136,12 @@ impl Arguments {
         }]);
         let bytes = u64::from(self.record_bytes);
         let mut tasks = JoinSet::<NodeError>::new();
+        // Before the load: under that of thousands of tasks, one such call for each took many minutes.
+        for partition in 0..self.partitions {
+            node.leader(&TopicPartition::new(TOPIC, partition)?).await?;
+        }
         for task in 0..self.tasks {
             let partition = TopicPartition::new(TOPIC, task % self.partitions)?;
-            node.leader(&partition).await?;
             let (node, records, progress) = (node.clone(), records.clone(), progress.clone());
             tasks.spawn(async move {
                 loop {

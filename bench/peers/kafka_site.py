@@ -14,6 +14,8 @@ VERSION = "4.3.0"
 JAVA_OPTIONS = ["-server", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
                 "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent",
                 "-Djava.awt.headless=true"]
+# What the names of HotSpot's compiler threads have, as the kernel cuts them.
+COMPILERS = "CompilerThre"
 LOGGING = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 
 
@@ -96,5 +98,5 @@ class KafkaSite:
         return self.servers.have_printed("") and not any(is_free(port) for port in self.ports)
 
     def compiling_seconds(self) -> float:
-        """Processor time that the brokers' compilers have taken until now: HotSpot's, by their threads' names."""
-        return thread_seconds(self.servers.pids, "CompilerThre")
+        """Processor time that the brokers' compilers have taken until now."""
+        return thread_seconds(self.servers.pids, COMPILERS)

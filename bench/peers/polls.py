@@ -3,7 +3,7 @@
 
     polls.py --dir /var/lib [--kafka] now=target/release/highwater [before=BINARY]
 
-Records of 1 KiB come at a fixed rate, each to another partition, and one consumer reads them all over TCP: Kafka's Java
+Records of 1 KiB come at a fixed rate, spread over the partitions, and one consumer reads them all over TCP: Kafka's Java
 client, and that of the build. Kafka is read by the last build's. Builds take turns; Kafka has its own afterwards, since
 its idle partitions would take the others' processors. Servers and folders are gone when it ends, also by Ctrl-C.
 """

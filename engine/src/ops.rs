@@ -32,8 +32,8 @@ pub enum Op {
     /// [`Outcome::Fetched`], never held back until there is more: that is
     /// [`Op::WatchOffset`]'s task.
     Fetch(Fetch),
-    /// Wait until the high watermark is above an offset, or the partition's leader, term or log start
-    /// changes. Answered by [`Outcome::Moved`]; a second [`Op::Fetch`] then tells more.
+    /// Wait until the high watermark is above an offset, or the partition's leader or term changes, or
+    /// records are deleted. Answered by [`Outcome::Moved`]; a second [`Op::Fetch`] then tells more.
     WatchOffset {
         /// The offset from which there was nothing to read.
         above: Offset,

@@ -4,7 +4,8 @@
 //! is shared by all of this shard: while it is unanswered, its partition would tell a fetch what it told last.
 //!
 //! An answer may be on its way from another shard, though. Shards answer in order, so a poll that has joined
-//! watches reads one partition of each shard all the same. With that it has heard of all that moved before it came.
+//! watches reads one partition of each shard all the same. With that it has heard of all that moved before it came,
+//! unless that read is refused as busy before it leaves this shard: then the next poll hears of it.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;

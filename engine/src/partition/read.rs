@@ -292,7 +292,7 @@ impl Partition {
         })
     }
 
-    /// Whatever changes any of this wakes those who watch offsets.
+    /// On a leader, whatever changes any of this wakes those who watch offsets.
     pub(super) fn tail(&self) -> Tail {
         Tail {
             high_watermark: self.positions.high_watermark(),

@@ -62,6 +62,10 @@ pub struct StoreConfig {
     /// Bytes of files that nobody needs any more, kept to become new ones; 0: none are. Not kept
     /// while the file system is nearly full.
     pub recycle_bytes: u64,
+    /// By how many bytes at a time a file is cut down before it is unlinked, if it has twice as many and the store
+    /// writes little. None is cut where `recycle_bytes` is 0. For a file whose pages sockets may have borrowed it is made a multiple
+    /// of the default, which is 8 MiB with pages of 4 KiB.
+    pub shrink_bytes: u64,
     /// What is kept free on the file system for metadata and sealing, in bytes: see
     /// [`Store::reserve`](crate::Store::reserve).
     pub reserve_bytes: u64,
@@ -86,6 +90,7 @@ impl Default for StoreConfig {
             open_files_max: 4_096,
             idle_push: Duration::from_millis(50),
             recycle_bytes: 0,
+            shrink_bytes: crate::storage::folio_bytes_max(),
             reserve_bytes: 64 << 20,
             scrub_bytes_per_second: 0,
             scrub_interval: Duration::from_secs(24 * 3600),

@@ -77,6 +77,8 @@ pub struct Spare {
     /// Whether it is known that half of it was written to, at least. The last files of a group that is
     /// dropped are mostly only reserved, and take a write no faster than new ones.
     pub is_written: bool,
+    /// Whether sockets may still have its pages. Then it is never written again, and no [`FileSource`] gets it.
+    pub may_be_lent: bool,
 }
 
 impl Spare {
@@ -348,6 +350,7 @@ impl Prepared {
             sequence: self.identity.sequence,
             len: self.identity.size,
             is_written: self.was_written,
+            may_be_lent: false,
         }
     }
 
@@ -691,6 +694,7 @@ mod tests {
             sequence: Sequence(sequence),
             len,
             is_written: true,
+            may_be_lent: false,
         }
     }
 

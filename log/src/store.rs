@@ -15,6 +15,7 @@ mod repair;
 mod retention;
 mod scrub;
 mod sealing;
+mod shrinking;
 pub(crate) mod tail;
 mod unlinks;
 
@@ -226,6 +227,8 @@ enum Action {
     Unlink(GroupId, files::UnlinkStep),
     /// The unlinking of a file that was kept to be recycled, and the sync behind it.
     Spare(files::SpareStep),
+    /// A step before that, if it is large.
+    Shrink(Box<shrinking::Shrinking>),
     /// A step of a seal.
     Seal(GroupId),
     /// A step of a read.
@@ -617,6 +620,7 @@ impl<S: Storage> Store<S> {
             Action::SharedSync(path) => self.shared_sync_completed(path, result),
             Action::Unlink(group, step) => self.unlink_completed(group, step, result),
             Action::Spare(step) => self.spare_completed(step, result),
+            Action::Shrink(shrinking) => self.shrink_completed(shrinking, result),
             Action::Seal(group) => self.seal_completed(group, result),
             Action::Read(job) => self.read_completed(job, result),
             Action::Repair => self.repair_completed(result),

@@ -122,6 +122,86 @@ fn files_of_many_groups_go_one_by_one_while_others_write() {
     assert_eq!(left, None);
 }
 
+const PIECE: usize = 16 << 10;
+
+fn shrinking(recycle_bytes: u64) -> StoreConfig {
+    StoreConfig {
+        recycle_bytes,
+        shrink_bytes: PIECE as u64,
+        ..config()
+    }
+}
+
+/// Drops a group, beside one that writes so much in each of the first of 500 steps of the disk. Gives
+/// by how much its longest file becomes shorter each time.
+fn pieces(recycle_bytes: u64, write_bytes: usize, writes: usize) -> Vec<usize> {
+    let disk = MemoryDisk::new();
+    let mut node = node_on(&disk, shrinking(recycle_bytes));
+    node.create_with(OTHER, small_files());
+    node.append_sized(OTHER, 1, 1 << 20);
+    node.settle();
+    node.store.drop_group(OTHER).unwrap();
+    let len = || {
+        let files = disk.files().into_iter();
+        let its = files.filter(|it| it.starts_with("groups/8/") || it.contains(".spare"));
+        its.map(|it| disk.contents(&it).unwrap().len()).max()
+    };
+    let mut lens = vec![len().unwrap()];
+    for step in 0..500 {
+        if step < writes {
+            node.append_sized(GROUP, 1, write_bytes);
+        }
+        node.store.flush(node.now);
+        node.now += Duration::from_millis(10);
+        node.store.poll(node.now, &mut Vec::new());
+        lens.push(len().unwrap_or(0));
+    }
+    assert_eq!(len(), None);
+    lens.dedup();
+    lens.windows(2).map(|it| it[0] - it[1]).collect()
+}
+
+#[test]
+fn a_large_file_goes_in_pieces_and_its_rest_at_once_when_writes_have_ended() {
+    let pieces = pieces(1, 100, 1);
+    let small = pieces.iter().take_while(|&&it| it <= PIECE).count();
+    // As many as find room in a second, with their pauses.
+    assert!((20..30).contains(&small), "{pieces:?}");
+    assert!(pieces[small] > 20 * PIECE, "{pieces:?}");
+}
+
+#[test]
+fn files_go_faster_than_they_come() {
+    // A piece and its pause take four steps.
+    let pieces = pieces(1, 10_000, 200);
+    assert!(
+        (3..(1 << 20) / 40_000).contains(&pieces.len()),
+        "{pieces:?}"
+    );
+}
+
+/// A start would have to remove them all before it serves, and other groups' files would wait behind them.
+#[test]
+fn few_files_of_a_group_wait_to_be_cut_at_a_time() {
+    let disk = MemoryDisk::new();
+    let mut node = node_on(&disk, shrinking(1));
+    fill(&mut node, GROUP, 100);
+    node.store.drop_group(GROUP).unwrap();
+    let waiting = (0..900).map(|_| {
+        node.store.flush(node.now);
+        node.now += Duration::from_millis(1);
+        node.store.poll(node.now, &mut Vec::new());
+        let files = disk.files().into_iter();
+        files.filter(|it| it.starts_with("prepare/")).count()
+    });
+    assert!(matches!(waiting.max(), Some(1..=2)));
+}
+
+#[test]
+fn no_file_is_cut_where_none_is_recycled() {
+    assert!(pieces(0, 100, 1).iter().any(|&it| it > 50 * PIECE));
+}
+
 /// The files of both groups hold entries of the same indexes, terms and lengths: only the salt
 /// tells what was written for whom.
 #[test]

@@ -297,6 +297,29 @@ mod tests {
         assert_eq!(is_changed, directory.bypasses_page_cache());
     }
 
+    /// As the log cuts a file down before it unlinks it.
+    #[tokio::test]
+    async fn what_is_lent_outlasts_a_cut_of_its_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::create(folder.path()).unwrap();
+        let file = mapped(&directory);
+        let cut = highwater_log::StoreConfig::default().shrink_bytes % file.len() as u64;
+        let batch = file
+            .slice(usize::try_from(cut).unwrap()..)
+            .slice(..64 << 10);
+        let (sending, mut receiving) = tokio::net::UnixStream::pair().unwrap();
+        let mut lender = Lender::new(directory.mapped_files().clone());
+        let lent = lender.write(sending, &[IoSlice::new(&batch)]).unwrap();
+        let (expected, mut read) = (batch[..lent].to_vec(), Vec::new());
+        drop((file, batch));
+        let file = std::fs::File::options()
+            .write(true)
+            .open(folder.path().join("a"));
+        file.unwrap().set_len(cut).unwrap();
+        receiving.read_to_end(&mut read).await.unwrap();
+        assert!(lent > 0 && read == expected);
+    }
+
     #[tokio::test]
     async fn only_large_answers_need_the_thread() {
         let without = BulkSender {

@@ -165,6 +165,7 @@ impl Disk {
                 large_bytes_at_once: self.rng.usize(0..500_000),
                 map_sealed: self.rng.bool(),
                 recycle_bytes: self.rng.u64(0..1_000_000),
+                shrink_bytes: 16 << (10 + self.format.node.0 % 3),
                 // Without one, writes run into a full disk more often.
                 reserve_bytes: u64::from(self.format.node.0 % 2) << 20,
                 replay_bytes_per_second: 1 << 20,

@@ -103,8 +103,8 @@ impl Segment {
         self.may_be_lent |= mapping.bytes().len() as u64 >= LARGE_FILE_BYTES;
     }
 
-    /// The log lets go of it. What it is to others, if it can be made another file then: no reader has it
-    /// mapped, and no socket may have its pages. At least so long, for a sealed one ends with its footer.
+    /// The log lets go of it. What it is to others, if no reader has it
+    /// mapped. At least so long, for a sealed one ends with its footer.
     pub(crate) fn let_go(&mut self) -> Option<Spare> {
         self.mapping = None;
         let len = match self.state {
@@ -112,11 +112,12 @@ impl Segment {
             SegmentState::Active | SegmentState::Closed => self.len,
         };
         let is_mapped = self.mapped.iter().any(|it| it.strong_count() > 0);
-        (!is_mapped && !self.may_be_lent).then_some(Spare {
+        (!is_mapped).then_some(Spare {
             group: self.group,
             sequence: self.sequence,
             len,
             is_written: self.was_written || self.written_end >= len / 2,
+            may_be_lent: self.may_be_lent,
         })
     }
 

@@ -28,6 +28,14 @@ const CHUNK_BYTES_MIN: usize = 4 << 10;
 /// The most that Linux lets anybody's pipe hold by default (`pipe-max-size`, pipe(7)).
 const PIPE_BYTES: usize = 1 << 20;
 
+/// The most that the page cache keeps in one piece, in bytes (`MAX_PAGECACHE_ORDER` in Linux's `pagemap.h`).
+///
+/// A file that is cut at a multiple of it loses its pages as one that is unlinked does: borrowers keep them. A cut
+/// through such a piece zeroes the rest of it, for borrowers too.
+pub(crate) fn folio_bytes_max() -> u64 {
+    (rustix::param::page_size() as u64) << 11
+}
+
 /// The large files of a [`DataDirectory`](super::DataDirectory) that are mapped. Clones are the same list.
 #[derive(Debug, Clone, Default)]
 pub struct MappedFiles(Arc<Mutex<Lengths>>);

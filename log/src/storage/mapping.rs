@@ -34,8 +34,8 @@ impl SealedMapping {
     pub(super) fn new(path: String, file: &OwnedFd, len: usize) -> Result<Self, StorageError> {
         let mut options = MmapOptions::new();
         // SAFETY: the bytes must not change, and the file not shrink, while they are borrowed.
-        // Only sealed files are mapped (the contract of `Op::Map`): this process never writes,
-        // cuts or punches them again, the directory's lock keeps other instances of it away,
+        // Only sealed files are mapped (the contract of `Op::Map`): this process writes or cuts
+        // one only after its last mapping has ended, the directory's lock keeps other instances of it away,
         // and modes 0700 and 0400 everybody else. A rename or unlink leaves the mapped inode
         // as it is. Root with an editor is beyond what we can exclude; the bytes are plain
         // `u8`s under a checksum, so torn contents are detected and invalid ones impossible.

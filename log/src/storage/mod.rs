@@ -41,7 +41,7 @@ pub use directory::{Access, DataDirectory, DirectoryError};
 pub use error::{OpenError, StorageError};
 pub use faults::{FaultControl, FaultCounts, Faults};
 pub use faulty::FaultyStorage;
-pub(crate) use lending::LARGE_FILE_BYTES;
+pub(crate) use lending::{LARGE_FILE_BYTES, folio_bytes_max};
 pub use lending::{Lender, MappedFiles};
 pub use memory::{
     ChangeId, CrashImages, Granularity, Keep, MemoryDisk, MemoryStorage, PendingChange,

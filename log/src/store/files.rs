@@ -7,6 +7,7 @@ use highwater_record::Buffer;
 
 use super::again::pause_after;
 use super::open::first_frame;
+use super::shrinking::goes_in_pieces;
 use super::{Action, Store};
 use crate::alarm::{Alarm, Damage};
 use crate::error::ReserveError;
@@ -51,6 +52,9 @@ pub(super) enum UnlinkStep {
     },
     /// It is kept, to become another file.
     Spare(Spare),
+    /// The same, but to [shrink](super::shrinking). That waits for its turn as an unlink does, or one group could
+    /// put a terabyte before all others, and before the next start.
+    SetAside(Spare),
     SyncGroupDir,
     /// Until then a crash could give the group its file back.
     SyncPrepare,
@@ -441,11 +445,11 @@ impl<S: Storage> Store<S> {
         let Some(sequence) = next else { return };
         state.unlinking = true;
         let spare = state.spares.remove(&sequence);
-        let step = match spare.filter(|spare| self.files.wants(spare.len)) {
-            Some(spare) => {
-                state.leaving = Some(spare);
-                UnlinkStep::Spare(spare)
-            }
+        let is_kept = |it: &Spare| !it.may_be_lent && self.files.wants(it.len);
+        state.leaving = spare.filter(|it| is_kept(it) || goes_in_pieces(&self.config, it));
+        let step = match state.leaving {
+            Some(spare) if is_kept(&spare) => UnlinkStep::Spare(spare),
+            Some(spare) => UnlinkStep::SetAside(spare),
             None => UnlinkStep::Unlink { sequence, urgent },
         };
         self.unlink_step(group, step);
@@ -457,6 +461,9 @@ impl<S: Storage> Store<S> {
             UnlinkStep::Unlink { sequence, urgent } => {
                 let path = paths::segment(group, sequence);
                 return self.unlink_in_turn(action, path, urgent);
+            }
+            UnlinkStep::SetAside(spare) => {
+                return self.unlink_in_turn(action, paths::segment(group, spare.sequence), false);
             }
             UnlinkStep::Spare(spare) => Op::Rename {
                 from: paths::segment(group, spare.sequence),
@@ -481,7 +488,7 @@ impl<S: Storage> Store<S> {
         result: Result<Output, StorageError>,
     ) {
         let unlinks = matches!(step, UnlinkStep::Unlink { .. });
-        if unlinks {
+        if unlinks || matches!(step, UnlinkStep::SetAside(_)) {
             self.unlink_ended();
         }
         self.dirty.insert(group);
@@ -506,7 +513,7 @@ impl<S: Storage> Store<S> {
             Err(error) => return self.unlink_refused(group, step, error),
         }
         match step {
-            UnlinkStep::Unlink { .. } | UnlinkStep::Spare(_) => {
+            UnlinkStep::Unlink { .. } | UnlinkStep::Spare(_) | UnlinkStep::SetAside(_) => {
                 self.counters.files_unlinked += u64::from(unlinks);
                 self.unlink_step(group, UnlinkStep::SyncGroupDir);
             }
@@ -516,7 +523,10 @@ impl<S: Storage> Store<S> {
             UnlinkStep::SyncGroupDir | UnlinkStep::SyncPrepare => {
                 state.unlinked();
                 if let Some(spare) = state.leaving.take() {
-                    let surplus = self.files.keep(spare);
+                    let surplus = match spare.may_be_lent {
+                        true => vec![spare],
+                        false => self.files.keep(spare),
+                    };
                     self.unlink_spares(&surplus);
                 }
             }
@@ -528,7 +538,9 @@ impl<S: Storage> Store<S> {
     /// What gives room must not need any: a file that cannot be kept under another name goes under
     /// the one that it has.
     fn unlink_refused(&mut self, group: GroupId, step: UnlinkStep, error: StorageError) {
-        let (UnlinkStep::Spare(spare), StorageError::NoSpace { .. }) = (step, &error) else {
+        let (UnlinkStep::Spare(spare) | UnlinkStep::SetAside(spare), StorageError::NoSpace { .. }) =
+            (step, &error)
+        else {
             return self.try_later(Action::Unlink(group, step), error);
         };
         let state = self.groups.get_mut(&group);
@@ -613,7 +625,10 @@ impl<S: Storage> Store<S> {
 
     fn unlink_spares(&mut self, spares: &[Spare]) {
         for &spare in spares {
-            self.spare_step(SpareStep::Unlink(spare));
+            match goes_in_pieces(&self.config, &spare) {
+                true => self.shrink(spare),
+                false => self.spare_step(SpareStep::Unlink(spare)),
+            }
         }
     }
 

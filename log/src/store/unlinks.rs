@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::files::UnlinkStep;
 use super::reading::WRITES_GO_ON;
 use super::{Action, Store};
 use crate::ids::GroupId;
@@ -27,6 +28,8 @@ pub(super) struct Unlinks {
     /// When the one that is under way was begun.
     begun_at: Option<Duration>,
     rests_until: Duration,
+    /// Up to which of the store's written bytes [cuts](super::shrinking) have made up for them, or nothing waited here.
+    pub(super) made_up_for: u64,
 }
 
 impl Unlinks {
@@ -66,6 +69,9 @@ impl Unlinks {
 impl<S: Storage> Store<S> {
     /// Unlinks a file when its turn comes; one that somebody waits for before all others.
     pub(super) fn unlink_in_turn(&mut self, action: Action, path: String, urgent: bool) {
+        if self.unlinks.others.is_empty() && self.unlinks.begun_at.is_none() {
+            self.unlinks.made_up_for = self.counters.written_bytes;
+        }
         let queue = match urgent {
             true => &mut self.unlinks.urgent,
             false => &mut self.unlinks.others,
@@ -85,9 +91,21 @@ impl<S: Storage> Store<S> {
         let lately = |at: Option<Duration>, time| at.is_some_and(|at| self.now < at + time);
         let room_is_short = lately(self.room.made_at, ROOM_MADE_INTERVAL * 2);
         let hurries = room_is_short || !lately(self.wrote_at, WRITES_GO_ON);
-        if let Some((action, path)) = self.unlinks.next(self.now, hurries) {
-            self.submit(action, Op::Unlink { path });
+        match self.unlinks.next(self.now, hurries) {
+            Some((Action::Shrink(shrinking), path)) => self.shrink_step(shrinking, path, hurries),
+            Some((action @ Action::Unlink(_, UnlinkStep::SetAside(spare)), from)) => {
+                let to = spare.path();
+                self.submit(action, Op::Rename { from, to });
+            }
+            Some((action, path)) => self.submit(action, Op::Unlink { path }),
+            None => {}
         }
+    }
+
+    /// A step has ended, and the same file's next one is the first after the pause.
+    pub(super) fn unlink_goes_on(&mut self, action: Action, path: String) {
+        self.unlinks.others.push_front((action, path));
+        self.unlink_ended();
     }
 
     pub(super) fn unlink_ended(&mut self) {
@@ -100,7 +118,6 @@ impl<S: Storage> Store<S> {
 mod tests {
     use super::*;
     use crate::ids::Sequence;
-    use crate::store::files::UnlinkStep;
 
     const MS: Duration = Duration::from_millis(1);
 

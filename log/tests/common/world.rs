@@ -77,6 +77,7 @@ impl World {
             large_bytes_at_once: [0, 20_000, 10 << 20][(self.seed % 3) as usize],
             map_sealed: self.rng.bool(),
             recycle_bytes: self.rng.u64(0..400_000),
+            shrink_bytes: [16 << 10, 8 << 20][(self.seed % 2) as usize],
             ..config()
         };
         let context = format!("seed {}, crash {}", self.seed, self.crashes);

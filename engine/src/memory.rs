@@ -28,10 +28,15 @@ const QUEUED_BYTES_SURE: usize = 16 << 20;
 /// What is refused has crossed the network in vain, as has all behind it. So it is a quarter of the memory, twice that
 /// from which on a server holds its connections back; but not at the cost of the last that is left for reads.
 pub(crate) fn queued_bytes_max(budget: &Budget) -> usize {
-    match left_for_clients(budget) > scarce(budget).len() / 2 {
+    match left_for_clients(budget) > last_for_reads(budget) {
         true => QUEUED_BYTES_SURE.max(budget.limit() / 4),
         false => QUEUED_BYTES_SURE,
     }
+}
+
+/// How many bytes for reads are so few that whoever can wait leaves them to others: 8 MiB of 256.
+pub(crate) fn last_for_reads(budget: &Budget) -> usize {
+    scarce(budget).len() / 2
 }
 
 /// How many bytes may still be read for clients.

@@ -61,6 +61,10 @@ pub trait Service {
     /// `None` for groups whose entries this service does not apply.
     fn snapshot(&self, group: GroupId) -> Option<(LogIndex, Vec<u8>)>;
 
+    /// A turn of the shard begins. To leave work to the next one, name a
+    /// [`next_timeout`](Service::next_timeout) that has come.
+    fn handle_turn(&mut self, now: Now, ops: &mut OpQueue);
+
     /// The time of [`next_timeout`](Service::next_timeout) has come. Too early a call does
     /// nothing.
     fn handle_timeout(&mut self, now: Now, ops: &mut OpQueue);
@@ -173,6 +177,8 @@ impl Service for NoService {
     fn snapshot(&self, _group: GroupId) -> Option<(LogIndex, Vec<u8>)> {
         None
     }
+
+    fn handle_turn(&mut self, _now: Now, _ops: &mut OpQueue) {}
 
     fn handle_timeout(&mut self, _now: Now, _ops: &mut OpQueue) {}
 

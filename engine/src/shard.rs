@@ -188,6 +188,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let now = self.wall_clock.look(now);
         self.take_events(now);
         self.store.shrink_cache(scarce(self.pool.budget()));
+        self.service.handle_turn(now, &mut self.ops);
         let more_inputs = self.take_inputs(now);
         let more_timeouts = self.take_timeouts(now);
         self.send_beats(now);
@@ -196,9 +197,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.put_out_frames();
         self.put_out_service();
         self.forget_idle_producers();
+        let service_due = self.service.next_timeout();
+        let more_service = service_due.is_some_and(|due| due <= now.monotonic);
         Turn {
-            next_deadline: self.next_deadline(now.monotonic),
-            more: more_inputs || more_timeouts || more_rounds,
+            next_deadline: self.next_deadline(now.monotonic, service_due),
+            more: more_inputs || more_timeouts || more_rounds || more_service,
         }
     }
 
@@ -284,13 +287,13 @@ impl<S: Storage, V: Service> Shard<S, V> {
         }
     }
 
-    fn next_deadline(&self, now: Duration) -> Option<Duration> {
+    fn next_deadline(&self, now: Duration, service_due: Option<Duration>) -> Option<Duration> {
         let store = self.store.next_deadline();
         [
             self.timeouts.next(),
             self.links.next_beat(),
             self.next_let_go(),
-            self.service.next_timeout(),
+            service_due,
             self.store.read_deadline(),
             store.map(|due| housekeeping(due, now)),
         ]

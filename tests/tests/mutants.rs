@@ -57,7 +57,7 @@ macro_rules! found {
 // What is planted, where, and the seed that found it last.
 found! {
     a_produce_is_acknowledged_by_the_leader_alone: engine AckBeforeCommit Swarm 1,
-    what_was_appended_is_said_to_have_failed: engine DefiniteErrorAfterAppend Swarm 1,
+    what_was_appended_is_said_to_have_failed: engine DefiniteErrorAfterAppend Swarm 10,
     the_high_watermark_is_the_end: engine HighWatermarkIsEnd Swarm 4,
     consumers_see_what_is_not_committed: engine VisibleBeforeCommit Swarm 1,
     producers_are_not_rebuilt: engine ProducersNotRebuilt Swarm 3,
@@ -69,7 +69,7 @@ found! {
     a_new_groups_directory_is_not_synced: log GroupsDirNotSynced Swarm 1,
     a_write_claims_itself: log WriteClaimsItself Swarm 186,
     files_are_unlinked_too_early: log UnlinkBeforeBegin Swarm 177,
-    a_file_is_begun_amid_zeros: log BegunAmidZeros Swarm 93,
+    a_file_is_begun_amid_zeros: log BegunAmidZeros Swarm 435,
     what_recovery_found_is_not_synced: log RecoveredNotSynced Swarm 14,
     a_failed_write_counts: log FailedWriteCounts Swarm 73,
     retired_files_go_newest_first: log RetiredNewestFirst Swarm 84,

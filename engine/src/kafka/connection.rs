@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use highwater_record::{Budget, Charge};
 
+use super::lines::Line;
 use super::refusals::Refusals;
 use super::session::Session;
 
@@ -23,7 +24,8 @@ pub struct RequestId(pub u64);
 
 /// The answers of one connection, which leave in the order of the requests (Kafka's protocol
 /// guide: "the server guarantees that on a single TCP connection, requests will be processed in
-/// the order they are sent and responses will return in that order as well").
+/// the order they are sent and responses will return in that order as well"). Produces
+/// are begun in that order; what only reads may be passed while it waits [in line](super::lines).
 #[derive(Debug, Default)]
 pub(crate) struct Connection {
     slots: VecDeque<Slot>,
@@ -34,6 +36,7 @@ pub(crate) struct Connection {
     untaken: Option<Budget>,
     pub(crate) refusals: Refusals,
     pub(crate) session: Option<Session>,
+    pub(crate) line: Option<Line>,
 }
 
 #[derive(Debug)]

@@ -4,7 +4,8 @@
 //! response's limit: a wave asks for the partitions next in order as long as their limits fit
 //! into what is left. When everything is read and it is too little, every partition is watched,
 //! and one that moves is read again. One that is still watched from an earlier poll is not read
-//! at all ([`tails`](super::tails)).
+//! at all ([`tails`](super::tails)). Before it reads, at first and when it is woken, a poll waits
+//! [in line](super::lines).
 //!
 //! The first batch of the first partition that has any goes through whatever its size (KIP-74), or a
 //! consumer would never get past a large one. Which partition that is shows when all have answered: if
@@ -22,6 +23,7 @@ use highwater_record::{Buffer, LeaderEpoch, Offset};
 
 use super::errors::code_of_fetch;
 use super::handler::{Context, Handler, Named, Step};
+use super::lines::Line;
 use crate::memory::{UNCHARGED_BYTES_MAX, left_for_clients};
 use crate::ops::{Fetch, Fetched, GroupId, Op, OpError, OpResult, Outcome, ReadFrom};
 
@@ -35,7 +37,7 @@ const RESPONSE_DIVISOR: usize = 4;
 /// What a response may have however little that is, in bytes.
 const RESPONSE_SHARE_MIN: usize = 1 << 20;
 
-/// No poll waits longer, whatever the client asks for.
+/// No poll waits longer for records, whatever the client asks for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// How long a poll waits that had no memory for the records that are there. Nothing tells it when there is some.
@@ -43,6 +45,9 @@ const STARVED_WAIT: Duration = Duration::from_millis(10);
 
 /// How often a poll that holds records, and waits for more, looks whether it is in others' way.
 const HOLDING_LOOK: Duration = Duration::from_millis(100);
+
+/// So many polls before the end, a consumer likely still reads from the tail cache.
+const NEAR_POLLS_MAX: u64 = 16;
 
 /// A Fetch request on its way.
 #[derive(Debug)]
@@ -204,6 +209,34 @@ impl FetchHandler {
         respond(code, topics.collect())
     }
 
+    fn partitions(&self) -> usize {
+        let topics = self.request.topics.iter();
+        topics.map(|it| it.partitions.len()).sum()
+    }
+
+    /// A new connection is taken to keep up: after a change of leaders all are new. A poll that
+    /// holds batches must not wait for memory.
+    fn line_up(&self, cx: &Context<'_>) -> Step {
+        let line = cx.line.filter(|_| self.bytes == 0);
+        Step::LineUp(line.unwrap_or(Line::AtTail), self.partitions())
+    }
+
+    /// Looks at memory and partitions as they are when it is first served.
+    fn begin(&mut self, cx: &mut Context<'_>) {
+        self.bytes_max = self.bytes_max.min(share(cx).max(RESPONSE_SHARE_MIN));
+        self.bytes_min = self.bytes_min.min(self.bytes_max);
+        let count = self.partitions();
+        self.parts.reserve_exact(count);
+        let mut named = Named::with_capacity(count);
+        for topic in &self.request.topics {
+            let partitions = topic.partitions.iter();
+            self.parts.extend(
+                partitions.map(|partition| Part::new(&topic.name, partition, &mut named, cx)),
+            );
+        }
+        self.join_tails(cx);
+    }
+
     /// Reads what was not read yet, answers if that is enough, waits for more otherwise.
     fn go_on(&mut self, cx: &mut Context<'_>) -> Step {
         while let Some(part) = self.parts.get(self.next) {
@@ -211,7 +244,8 @@ impl FetchHandler {
                 if !self.may_read_more() {
                     break;
                 }
-                self.read(self.next, cx);
+                let is_alone = self.reading == 0 && self.bytes == 0;
+                self.ask(self.next, is_alone, cx);
             }
             self.next += 1;
         }
@@ -223,6 +257,12 @@ impl FetchHandler {
         if self.reading > 0 {
             return Step::Wait(None);
         }
+        let is_cut_short = self.parts.iter().any(Part::is_cut_short);
+        let is_starved = is_cut_short && self.bytes == 0;
+        // Neither a burst nor a moment without memory puts a consumer behind that was known to keep up.
+        let keeps_up = !is_cut_short
+            || (*cx.line == Some(Line::AtTail) && (is_starved || self.is_near_tail()));
+        *cx.line = Some(if keeps_up { Line::AtTail } else { Line::Behind });
         let failed = |part: &Part| matches!(part.state, State::Failed(_));
         // What it has is not kept waiting for more while others need the memory.
         let is_in_the_way = self.bytes > 0 && share(cx) < RESPONSE_SHARE_MIN;
@@ -240,7 +280,7 @@ impl FetchHandler {
         if self.bytes > UNCHARGED_BYTES_MAX {
             return Step::Wait(Some(self.deadline.min(now + HOLDING_LOOK)));
         }
-        if self.bytes == 0 && self.parts.iter().any(Part::is_cut_short) {
+        if is_starved {
             self.deadline = self.deadline.min(now + STARVED_WAIT);
         }
         Step::Wait(Some(self.deadline))
@@ -254,6 +294,19 @@ impl FetchHandler {
         self.bytes >= self.bytes_min
             || (self.bytes > 0
                 && unfilled.fold(self.bytes, usize::saturating_add) >= self.bytes_min)
+    }
+
+    /// Whether a [few](NEAR_POLLS_MAX) more polls like this one would bring all there is.
+    fn is_near_tail(&self) -> bool {
+        let (mut brought, mut left) = (0_u64, 0_u64);
+        for part in &self.parts {
+            if let State::Read(place, fetched) | State::Watched(place, fetched) = &part.state {
+                let next = fetched.next_offset.0;
+                brought = brought.saturating_add(next.saturating_sub(place.offset.0));
+                left = left.saturating_add(fetched.high_watermark.0.saturating_sub(next));
+            }
+        }
+        left / NEAR_POLLS_MAX <= brought
     }
 
     fn may_read_more(&self) -> bool {
@@ -275,21 +328,26 @@ impl FetchHandler {
         (is_read && !part.must_progress && part.bytes() == 0).then_some(at)
     }
 
-    /// Reads a part, anew if it was read before.
-    fn read(&mut self, at: usize, cx: &mut Context<'_>) {
-        let is_alone = self.reading == 0 && self.bytes == self.parts[at].bytes();
-        self.ask(at, is_alone, cx);
+    /// A part that was watched is to be read anew.
+    fn forget_read(&mut self, at: usize, place: Place) {
+        self.bytes -= self.parts[at].bytes();
+        self.parts[at].state = State::Unread(place);
+        self.next = self.next.min(at);
     }
 
+    /// Whether it has something to read, and has not begun: what is woken while it reads does not wait.
+    fn needs_turn(&self) -> bool {
+        self.reading == 0 && self.next < self.parts.len()
+    }
+
+    /// Reads a part that holds no batches.
     fn ask(&mut self, at: usize, must_progress: bool, cx: &mut Context<'_>) {
-        self.bytes -= self.parts[at].bytes();
         let room = match self.is_full() {
             true => 0,
             false => self.bytes_max.saturating_sub(self.bytes + self.promised),
         };
         let part = &mut self.parts[at];
-        let (State::Unread(place) | State::Read(place, _) | State::Watched(place, _)) = part.state
-        else {
+        let (State::Unread(place) | State::Read(place, _)) = part.state else {
             return;
         };
         let max_bytes = part.max_bytes.min(room);
@@ -427,25 +485,15 @@ impl Handler for FetchHandler {
         if let Some(code) = self.refusal() {
             return self.refuse(code);
         }
-        self.bytes_max = self.bytes_max.min(share(cx).max(RESPONSE_SHARE_MIN));
-        self.bytes_min = self.bytes_min.min(self.bytes_max);
         let wait = u64::try_from(self.request.max_wait_ms).unwrap_or(0);
         self.deadline = cx.now.monotonic + Duration::from_millis(wait).min(WAIT_MAX);
-        let count = self
-            .request
-            .topics
-            .iter()
-            .map(|it| it.partitions.len())
-            .sum();
-        self.parts.reserve_exact(count);
-        let mut named = Named::with_capacity(count);
-        for topic in &self.request.topics {
-            let partitions = topic.partitions.iter();
-            self.parts.extend(
-                partitions.map(|partition| Part::new(&topic.name, partition, &mut named, cx)),
-            );
+        self.line_up(cx)
+    }
+
+    fn handle_served(&mut self, cx: &mut Context<'_>) -> Step {
+        if self.parts.is_empty() {
+            self.begin(cx);
         }
-        self.join_tails(cx);
         self.go_on(cx)
     }
 
@@ -458,14 +506,22 @@ impl Handler for FetchHandler {
             // Reading it again would only lead back here, over and over.
             (State::Watched(..), Err(OpError::Busy(_))) => return Step::Wait(None),
             // It has moved; or it cannot be watched, and reading it says why.
-            (State::Watched(..), Ok(Outcome::Moved) | Err(_)) => self.read(place, cx),
+            (&State::Watched(from, _), Ok(Outcome::Moved) | Err(_)) => {
+                self.forget_read(place, from);
+                if self.needs_turn() {
+                    return self.line_up(cx);
+                }
+            }
             (state, result) => unreachable!("{result:?} for a part that is {state:?}"),
         }
         self.go_on(cx)
     }
 
     fn handle_timeout(&mut self, cx: &mut Context<'_>) -> Step {
-        // Reads that are under way are waited for: they are bound to end.
+        // Its place in line and reads that are under way are waited for: both are bound to end.
+        if self.needs_turn() {
+            return self.line_up(cx);
+        }
         self.go_on(cx)
     }
 }

@@ -6,6 +6,7 @@ use highwater_protocol::{ErrorCode, Response};
 use highwater_record::Budget;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
+use super::lines::Line;
 use super::refusals::Refusals;
 use super::session::Session;
 use super::tails::{Joined, Tails};
@@ -17,8 +18,11 @@ use crate::ops::{GroupId, Op, OpId, OpQueue, OpResult, Tail};
 #[derive(Debug)]
 pub(crate) enum Step {
     /// More answers, or [`Handler::handle_timeout`] at the given time; `None` leaves that time
-    /// as it was.
+    /// as it was. A poll names no time while it reads.
     Wait(Option<Duration>),
+    /// [`Handler::handle_served`], after those who wait in that line already, for work on so many partitions.
+    /// Said again before that, it keeps its place.
+    LineUp(Line, usize),
     /// The request is answered.
     Answer(Response),
     /// The request is over and has no answer (a produce with `acks=0`).
@@ -41,6 +45,11 @@ pub(crate) trait Handler {
 
     /// The time that the last [`Step::Wait`] named has come.
     fn handle_timeout(&mut self, cx: &mut Context<'_>) -> Step;
+
+    /// The wait that [`Step::LineUp`] began is over.
+    fn handle_served(&mut self, _cx: &mut Context<'_>) -> Step {
+        unreachable!("it has not lined up")
+    }
 }
 
 /// What a handler may use in a step.
@@ -53,6 +62,8 @@ pub(crate) struct Context<'a> {
     pub(crate) refusals: &'a mut Refusals,
     /// Its fetch session.
     pub(super) session: &'a mut Option<Session>,
+    /// Where its polls wait, by what the last one found; none before the first.
+    pub(super) line: &'a mut Option<Line>,
     pub(super) tails: &'a mut Tails,
     pub(super) joined: &'a mut Joined,
     pub(super) ops: &'a mut OpQueue,

@@ -9,6 +9,7 @@ mod connection;
 mod errors;
 mod fetch;
 mod handler;
+mod lines;
 #[cfg(test)]
 mod nodes;
 mod offsets;

@@ -12,6 +12,7 @@ use highwater_record::{BatchHeader, BatchLimits, Compression, LeaderEpoch, Offse
 
 use super::errors::code_of;
 use super::handler::{Context, Directory, Handler, Join, Named, Step};
+use super::lines::Line;
 use crate::ops::{Fetch, GroupId, OffsetSpec, Op, OpError, OpResult, Outcome, ReadFrom};
 
 /// How long a question may take before it is answered with REQUEST_TIMED_OUT.
@@ -148,7 +149,12 @@ impl<Q: Question> QuestionHandler<Q> {
 }
 
 impl<Q: Question> Handler for QuestionHandler<Q> {
-    fn start(&mut self, cx: &mut Context<'_>) -> Step {
+    fn start(&mut self, _cx: &mut Context<'_>) -> Step {
+        let partitions = self.question.partitions().len();
+        Step::LineUp(Line::of_question(partitions), partitions)
+    }
+
+    fn handle_served(&mut self, cx: &mut Context<'_>) -> Step {
         let mut named = Named::default();
         for (topic, index, op) in self.question.partitions() {
             let place = self.parts.add();

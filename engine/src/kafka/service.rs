@@ -18,6 +18,7 @@ use highwater_record::{Budget, Buffer};
 use super::cluster::Desk;
 use super::connection::{Connection, Outgoing, RequestId};
 use super::handler::{Asked, Context, Directory, Handler, Step};
+use super::lines::{Line, Lines};
 use super::offsets::{EpochEnds, ListOffsets, QuestionHandler};
 use super::produce::ProduceHandler;
 use super::quorum::Quorums;
@@ -31,6 +32,9 @@ use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 /// Fetch sessions may take this part of a node's memory, beside it: of 256 MiB, for some 100,000 partitions.
 const SESSIONS_DIVISOR: usize = 16;
 
+/// How many requests a turn ends whose time is over. Polls that have begun together end together.
+const TIMEOUTS_PER_TURN_MAX: usize = 16;
+
 /// Who knows the cluster's topics and nodes, and answers the requests about them.
 ///
 /// It shares the shard's [`OpQueue`]; [`handle_done`](Cluster::handle_done) tells it only of
@@ -40,7 +44,7 @@ pub trait Cluster: Directory {
     fn handle_start(&mut self, now: Now, ops: &mut OpQueue);
 
     /// A request about the cluster. It is answered by a [`ClusterOutput`],
-    /// exactly once, within a time that the request or a bound of its own sets.
+    /// exactly once, or lines up, within a time that the request or a bound of its own sets.
     fn handle_request(
         &mut self,
         now: Now,
@@ -49,6 +53,9 @@ pub trait Cluster: Directory {
         request: Request<Buffer>,
         ops: &mut OpQueue,
     );
+
+    /// It is the turn of a request that has [lined up](ClusterOutput::LineUp).
+    fn handle_served(&mut self, now: Now, id: RequestId);
 
     /// Nobody waits for that answer any more.
     fn handle_forgotten(&mut self, id: RequestId);
@@ -102,6 +109,13 @@ pub enum ClusterOutput {
     /// The same, and its connection is closed behind the answer: nothing else makes every client
     /// ask another node.
     Dismiss(RequestId, Response),
+    /// A request can be answered, and that takes its time: it waits for [`Cluster::handle_served`].
+    LineUp {
+        /// Which.
+        id: RequestId,
+        /// How many partitions the answer is to describe.
+        partitions: usize,
+    },
     /// See [`ServiceOutput::Message`].
     Message {
         /// Whom.
@@ -125,6 +139,7 @@ pub struct KafkaService<C = Desk> {
     /// Operations asked by handlers: by which request, and for which place in it.
     asked: BTreeMap<OpId, (RequestId, usize)>,
     tails: Tails,
+    lines: Lines,
     sessions: Sessions,
     deadlines: BTreeSet<(Duration, RequestId)>,
     requests: u64,
@@ -137,6 +152,7 @@ struct Running {
     version: i16,
     correlation_id: i32,
     deadline: Option<Duration>,
+    in_line_since: Option<Duration>,
     by: By,
     /// What its handler waits for.
     open: BTreeMap<OpId, GroupId>,
@@ -254,6 +270,7 @@ impl<C: Cluster> KafkaService<C> {
         Self {
             cluster,
             sessions: Sessions::new(budget.limit() / SESSIONS_DIVISOR / usize::from(shards.max(1))),
+            lines: Lines::new(budget.clone()),
             budget,
             connections: BTreeMap::new(),
             running: BTreeMap::new(),
@@ -307,6 +324,7 @@ impl<C: Cluster> KafkaService<C> {
             version: header.version,
             correlation_id: header.correlation_id,
             deadline: None,
+            in_line_since: None,
             by: By::Cluster,
             open: BTreeMap::new(),
             joined: Joined::new(id),
@@ -326,7 +344,7 @@ impl<C: Cluster> KafkaService<C> {
                 self.cluster.handle_request(now, id, header, request, ops);
             }
         }
-        self.take_cluster_outputs(ops);
+        self.settle(now, ops);
     }
 
     fn route_fetch(&mut self, conn: ConnId, request: FetchRequest) -> Route {
@@ -361,6 +379,7 @@ impl<C: Cluster> KafkaService<C> {
             budget: &self.budget,
             refusals: &mut connection.refusals,
             session: &mut connection.session,
+            line: &mut connection.line,
             tails: &mut self.tails,
             joined: &mut running.joined,
             ops,
@@ -380,17 +399,45 @@ impl<C: Cluster> KafkaService<C> {
         match step {
             Step::Wait(None) => {}
             Step::Wait(Some(deadline)) => {
+                self.lines.note_read(id);
                 if let Some(old) = running.deadline.replace(deadline) {
                     self.deadlines.remove(&(old, id));
                 }
                 self.deadlines.insert((deadline, id));
             }
+            Step::LineUp(line, partitions) => self.line_up(now, id, line, partitions),
             Step::Answer(response) => self.finish(id, Some(response), ops),
             Step::Silent => self.finish(id, None, ops),
             Step::Close => {
                 let conn = running.conn;
                 self.finish(id, None, ops);
                 self.close(conn);
+            }
+        }
+    }
+
+    fn line_up(&mut self, now: Now, id: RequestId, line: Line, partitions: usize) {
+        if let Some(running) = self.running.get_mut(&id)
+            && running.in_line_since.is_none()
+        {
+            running.in_line_since = Some(now.monotonic);
+            self.lines.enter(now.monotonic, id, line, partitions);
+        }
+    }
+
+    /// Does what the cluster's side wants, and serves as many of those in line as this turn still may.
+    fn settle(&mut self, now: Now, ops: &mut OpQueue) {
+        loop {
+            self.take_cluster_outputs(now, ops);
+            let Some(id) = self.lines.serve(now.monotonic) else {
+                return;
+            };
+            let running = self.running.get_mut(&id);
+            let running = running.expect("a request that ends leaves its line");
+            running.in_line_since = None;
+            match running.by {
+                By::Cluster => self.cluster.handle_served(now, id),
+                By::Handler(_) => self.step(now, id, ops, |handler, cx| handler.handle_served(cx)),
             }
         }
     }
@@ -448,6 +495,10 @@ impl<C: Cluster> KafkaService<C> {
         if let Some(deadline) = running.deadline {
             self.deadlines.remove(&(deadline, id));
         }
+        if let Some(since) = running.in_line_since {
+            self.lines.leave(since, id);
+        }
+        self.lines.note_read(id);
         for (op, group) in &running.open {
             self.asked.remove(op);
             ops.cancel(*group, *op);
@@ -481,7 +532,7 @@ impl<C: Cluster> KafkaService<C> {
         }
     }
 
-    fn take_cluster_outputs(&mut self, ops: &mut OpQueue) {
+    fn take_cluster_outputs(&mut self, now: Now, ops: &mut OpQueue) {
         while let Some(output) = self.cluster.poll_output() {
             match output {
                 ClusterOutput::Answer(id, response) => self.finish(id, Some(response), ops),
@@ -490,6 +541,9 @@ impl<C: Cluster> KafkaService<C> {
                         self.close(running.conn);
                     }
                     self.finish(id, Some(response), ops);
+                }
+                ClusterOutput::LineUp { id, partitions } => {
+                    self.line_up(now, id, Line::of_question(partitions), partitions);
                 }
                 ClusterOutput::Message { to, message } => {
                     let output = ServiceOutput::Message { to, message };
@@ -506,7 +560,7 @@ impl<C: Cluster> KafkaService<C> {
 impl<C: Cluster> Service for KafkaService<C> {
     fn handle_start(&mut self, now: Now, ops: &mut OpQueue) {
         self.cluster.handle_start(now, ops);
-        self.take_cluster_outputs(ops);
+        self.settle(now, ops);
     }
 
     fn handle_request(&mut self, now: Now, conn: ConnId, frame: Buffer, ops: &mut OpQueue) {
@@ -570,7 +624,7 @@ impl<C: Cluster> Service for KafkaService<C> {
         } else {
             self.cluster.handle_done(now, id, result, ops);
         }
-        self.take_cluster_outputs(ops);
+        self.settle(now, ops);
     }
 
     fn handle_leader(&mut self, now: Now, hint: LeaderHint) {
@@ -589,7 +643,7 @@ impl<C: Cluster> Service for KafkaService<C> {
         ops: &mut OpQueue,
     ) {
         self.cluster.handle_message(now, from, message, ops);
-        self.take_cluster_outputs(ops);
+        self.settle(now, ops);
     }
 
     fn handle_restored(
@@ -601,18 +655,22 @@ impl<C: Cluster> Service for KafkaService<C> {
         ops: &mut OpQueue,
     ) {
         self.cluster.handle_restored(now, group, at, state, ops);
-        self.take_cluster_outputs(ops);
+        self.settle(now, ops);
     }
 
     fn snapshot(&self, group: GroupId) -> Option<(LogIndex, Vec<u8>)> {
         self.cluster.snapshot(group)
     }
 
+    fn handle_turn(&mut self, now: Now, ops: &mut OpQueue) {
+        self.lines.begin_turn();
+        self.settle(now, ops);
+    }
+
     fn handle_timeout(&mut self, now: Now, ops: &mut OpQueue) {
-        while let Some(&(deadline, id)) = self.deadlines.first() {
-            if deadline > now.monotonic {
-                break;
-            }
+        for _ in 0..TIMEOUTS_PER_TURN_MAX {
+            let due = self.deadlines.first().filter(|it| it.0 <= now.monotonic);
+            let Some(&(_, id)) = due else { break };
             self.deadlines.pop_first();
             if let Some(running) = self.running.get_mut(&id) {
                 running.deadline = None;
@@ -620,13 +678,14 @@ impl<C: Cluster> Service for KafkaService<C> {
             self.step(now, id, ops, |handler, cx| handler.handle_timeout(cx));
         }
         self.cluster.handle_timeout(now, ops);
-        self.take_cluster_outputs(ops);
+        self.settle(now, ops);
     }
 
     fn next_timeout(&self) -> Option<Duration> {
         let handlers = self.deadlines.first().map(|(deadline, _)| *deadline);
         let cluster = self.cluster.next_timeout();
-        handlers.into_iter().chain(cluster).min()
+        let lines = self.lines.next_due();
+        handlers.into_iter().chain(cluster).chain(lines).min()
     }
 
     fn poll_output(&mut self) -> Option<ServiceOutput> {

@@ -217,6 +217,11 @@ impl Handler for SessionHandler {
         self.abridged(step, cx)
     }
 
+    fn handle_served(&mut self, cx: &mut Context<'_>) -> Step {
+        let step = self.fetch.handle_served(cx);
+        self.abridged(step, cx)
+    }
+
     fn handle_timeout(&mut self, cx: &mut Context<'_>) -> Step {
         let step = self.fetch.handle_timeout(cx);
         self.abridged(step, cx)

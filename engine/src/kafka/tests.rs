@@ -26,6 +26,7 @@ use crate::ops::{
 use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 
 mod limits;
+mod lines;
 mod memory;
 mod polls;
 mod sessions;
@@ -66,6 +67,7 @@ impl Cluster for Topics {
     ) {
         self.metadata_asked.push(id);
     }
+    fn handle_served(&mut self, _: Now, _: RequestId) {}
     fn handle_forgotten(&mut self, id: RequestId) {
         self.metadata_asked.retain(|asked| *asked != id);
     }
@@ -98,6 +100,8 @@ struct Bench {
     budget: Budget,
     ops: OpQueue,
     now: Now,
+    /// Who sends.
+    conn: ConnId,
 }
 
 impl Bench {
@@ -126,6 +130,7 @@ impl Bench {
             ),
             budget,
             ops: OpQueue::new(),
+            conn: CONN,
             now: Now {
                 monotonic: Duration::from_secs(1),
                 wall_ms: WALL_MS,
@@ -147,7 +152,7 @@ impl Bench {
     fn send_frame(&mut self, frame: &[u8]) {
         let frame = Buffer::aligned_copy(frame, 4096);
         self.service
-            .handle_request(self.now, CONN, frame, &mut self.ops);
+            .handle_request(self.now, self.conn, frame, &mut self.ops);
     }
 
     /// What has been asked of partitions, cancellations left out.
@@ -167,6 +172,7 @@ impl Bench {
 
     fn pass(&mut self, time: Duration) {
         self.now.monotonic += time;
+        self.service.handle_turn(self.now, &mut self.ops);
         self.service.handle_timeout(self.now, &mut self.ops);
     }
 

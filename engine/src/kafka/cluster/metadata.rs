@@ -31,8 +31,8 @@ pub(super) enum Progress {
     Wait,
     /// For these topics to be created: a question to the controller.
     Create(Buffer),
-    /// It is answered.
-    Done(Response),
+    /// For nothing: it can be answered.
+    Done,
 }
 
 /// A request for metadata on its way.
@@ -80,15 +80,14 @@ impl MetadataJob {
         {
             return Progress::Create(question);
         }
-        Progress::Done(self.reply(view))
+        Progress::Done
     }
 
     /// The controller has answered; or, with `None`, nobody knows what came of it.
-    pub(super) fn created(&mut self, answer: Option<&Buffer>, view: &View) -> Response {
+    pub(super) fn created(&mut self, answer: Option<&Buffer>) {
         for (name, code) in answer.into_iter().flat_map(auto_created) {
             self.creating.insert(name, code);
         }
-        self.reply(view)
     }
 
     /// The question that asks for the topics that are not there, if there are such.
@@ -105,6 +104,19 @@ impl MetadataJob {
         self.has_more = missing.next().is_some();
         let names: Vec<StrBytes> = self.creating.keys().cloned().collect();
         (!names.is_empty()).then(|| auto_creation(&names))
+    }
+
+    /// How many partitions its answer has, about; a topic that is not there counts as one.
+    pub(super) fn partitions(&self, view: &View) -> usize {
+        let size = |topic: &Topic| topic.partitions().len();
+        let Some(topics) = &self.topics else {
+            return view.state.topics().map(size).sum();
+        };
+        let found = topics.iter().map(|asked| match &asked.name {
+            Some(name) => view.state.topic(name),
+            None => view.state.topic_by_id(TopicId(asked.topic_id.as_u128())),
+        });
+        found.map(|topic| topic.map_or(1, size)).sum()
     }
 
     /// What is known now.

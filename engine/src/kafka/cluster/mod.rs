@@ -59,6 +59,8 @@ pub struct Desk {
     asks: Asks,
     waiting: BTreeMap<RequestId, Waiting>,
     deadlines: BTreeSet<(Duration, RequestId)>,
+    /// Those that wait for nothing but their turn.
+    in_line: BTreeMap<RequestId, MetadataJob>,
     /// Whose questions they are; the desk's own are not in it.
     askers: BTreeMap<AskId, RequestId>,
     producer_ids: ProducerIds,
@@ -101,6 +103,7 @@ impl Desk {
             asks,
             waiting: BTreeMap::new(),
             deadlines: BTreeSet::new(),
+            in_line: BTreeMap::new(),
             askers: BTreeMap::new(),
             producer_ids: ProducerIds::default(),
             refill: None,
@@ -227,33 +230,46 @@ impl Desk {
     }
 
     /// Takes a request that depends on the state further.
-    fn go_on(&mut self, now: Now, id: RequestId, deadline: Duration, mut task: Task) {
-        match &mut task {
-            Task::Metadata(job) => match job.go_on(&self.view) {
-                Progress::Done(response) => return self.answer(id, response),
-                Progress::Wait => {}
-                Progress::Create(question) => {
-                    let what = What::Request(question);
-                    // A topic that the first question has created is what is wanted.
-                    let repeat = Repeat::Harmless;
-                    match self.asks.ask(now.monotonic, what, repeat, deadline) {
-                        Some(ask) => drop(self.askers.insert(ask, id)),
-                        None => {
-                            let response = job.reply(&self.view);
-                            return self.answer(id, response);
-                        }
-                    }
-                }
+    fn go_on(&mut self, now: Now, id: RequestId, deadline: Duration, task: Task) {
+        match task {
+            Task::Metadata(job) => self.go_on_with_metadata(now, id, deadline, job),
+            Task::ProducerId => match self.producer_ids.take() {
+                Some(producer) => self.answer(id, producer_ids::granted(producer)),
+                None => self.wait(id, deadline, task),
             },
-            Task::ProducerId => {
-                if let Some(producer) = self.producer_ids.take() {
-                    return self.answer(id, producer_ids::granted(producer));
+            // It waits for its answer only.
+            Task::Admin(_) => self.wait(id, deadline, task),
+        }
+    }
+
+    fn go_on_with_metadata(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        deadline: Duration,
+        mut job: MetadataJob,
+    ) {
+        match job.go_on(&self.view) {
+            Progress::Done => return self.line_up(id, job),
+            Progress::Wait => {}
+            Progress::Create(question) => {
+                let what = What::Request(question);
+                // A topic that the first question has created is what is wanted.
+                let repeat = Repeat::Harmless;
+                match self.asks.ask(now.monotonic, what, repeat, deadline) {
+                    Some(ask) => drop(self.askers.insert(ask, id)),
+                    None => return self.line_up(id, job),
                 }
             }
-            // It waits for its answer only.
-            Task::Admin(_) => {}
         }
-        self.wait(id, deadline, task);
+        self.wait(id, deadline, Task::Metadata(job));
+    }
+
+    fn line_up(&mut self, id: RequestId, job: MetadataJob) {
+        let partitions = job.partitions(&self.view);
+        self.in_line.insert(id, job);
+        self.outputs
+            .push_back(ClusterOutput::LineUp { id, partitions });
     }
 
     /// The state has changed, or there are producer ids: whoever waits for either goes on.
@@ -267,20 +283,28 @@ impl Desk {
     }
 
     /// A request is answered with what is known, as nothing better will come.
-    fn give_up(&mut self, id: RequestId, task: &Task) {
-        let response = match task {
-            Task::Metadata(job) => job.reply(&self.view),
-            Task::ProducerId => producer_ids::late(),
+    fn give_up(&mut self, id: RequestId, task: Task) {
+        match task {
+            Task::Metadata(job) => self.line_up(id, job),
+            // Other nodes may reach the controller.
+            Task::ProducerId => self.dismiss(id, producer_ids::late()),
             Task::Admin(admin) => {
                 let message = "the controller did not answer in time; it may have been done";
-                admin.refuse_all(ErrorCode::RequestTimedOut, message)
+                self.answer_or_dismiss(id, admin.refuse_all(ErrorCode::RequestTimedOut, message));
             }
-        };
-        // Other nodes may reach the controller.
-        match matches!(task, Task::ProducerId) || !self.view.is_current() {
-            true => self.outputs.push_back(ClusterOutput::Dismiss(id, response)),
-            false => self.answer(id, response),
         }
+    }
+
+    /// A node that is not registered sends its client on to others.
+    fn answer_or_dismiss(&mut self, id: RequestId, response: Response) {
+        match self.view.is_current() {
+            true => self.answer(id, response),
+            false => self.dismiss(id, response),
+        }
+    }
+
+    fn dismiss(&mut self, id: RequestId, response: Response) {
+        self.outputs.push_back(ClusterOutput::Dismiss(id, response));
     }
 
     // The controller.
@@ -434,22 +458,22 @@ impl Desk {
     }
 
     fn answered_request(&mut self, id: RequestId, answer: Option<&Buffer>) {
-        let Some(mut waiting) = self.stop_waiting(id) else {
+        let Some(waiting) = self.stop_waiting(id) else {
             return;
         };
-        match (&mut waiting.task, answer) {
-            (Task::Metadata(job), answer) => {
-                let response = job.created(answer, &self.view);
-                self.answer(id, response);
+        match (waiting.task, answer) {
+            (Task::Metadata(mut job), answer) => {
+                job.created(answer);
+                self.line_up(id, job);
             }
             (Task::Admin(admin), Some(frame)) => match admin.response(frame) {
                 Ok(response) => self.answer(id, response),
                 Err(error) => {
                     tracing::warn!(%error, "the controller's answer cannot be read");
-                    self.give_up(id, &waiting.task);
+                    self.give_up(id, Task::Admin(admin));
                 }
             },
-            _ => self.give_up(id, &waiting.task),
+            (task, _) => self.give_up(id, task),
         }
     }
 
@@ -495,7 +519,15 @@ impl Cluster for Desk {
         self.drive(now, ops);
     }
 
+    fn handle_served(&mut self, now: Now, id: RequestId) {
+        self.view.handle_time(now.monotonic);
+        if let Some(job) = self.in_line.remove(&id) {
+            self.answer_or_dismiss(id, job.reply(&self.view));
+        }
+    }
+
     fn handle_forgotten(&mut self, id: RequestId) {
+        self.in_line.remove(&id);
         self.stop_waiting(id);
         self.askers.retain(|_, request| *request != id);
     }
@@ -593,7 +625,7 @@ impl Cluster for Desk {
                 .stop_waiting(id)
                 .expect("deadlines are of those who wait");
             self.askers.retain(|_, request| *request != id);
-            self.give_up(id, &waiting.task);
+            self.give_up(id, waiting.task);
         }
         self.drive(now, ops);
     }

@@ -16,6 +16,7 @@ use highwater_record::{Compression, ProducerStamp, RecordBatchBuilder, SplitBatc
 
 use super::*;
 
+mod crowds;
 mod extremes;
 mod producers;
 mod silence;

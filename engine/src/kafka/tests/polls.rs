@@ -26,7 +26,7 @@ impl Partitions {
         }
     }
 
-    fn serve(&mut self) {
+    pub(super) fn serve(&mut self) {
         while let Some(asked) = self.bench.ops.take() {
             match asked {
                 Asked::Op {

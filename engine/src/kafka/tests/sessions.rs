@@ -119,6 +119,9 @@ fn f75_small_requests_of_a_large_session_leave_no_more_lying_than_any_others() {
     let unknown = Vec::from_iter((0..30_000).map(|it| (it, 0)));
     let id = partitions.poll(&of((0, 0), &unknown)).session_id;
     let bench = &mut partitions.bench;
-    (1..40).for_each(|epoch| bench.send(&of((id, epoch), &[]), 12, epoch));
+    for epoch in 1..40 {
+        bench.send(&of((id, epoch), &[]), 12, epoch);
+        bench.pass(Duration::ZERO);
+    }
     assert!((1..35).any(|_| bench.is_closed()));
 }

@@ -1,0 +1,81 @@
+//! Many clients at once, with real partitions and a real desk.
+
+use super::*;
+
+fn with_a_topic(partitions: i32) -> Nodes {
+    let mut nodes = Nodes::new(Shape {
+        nodes: 1,
+        shards: 2,
+        auto_create: false,
+    });
+    let topic = CreatableTopic::default()
+        .with_name(name("t"))
+        .with_num_partitions(partitions)
+        .with_replication_factor(1);
+    let client = nodes.connect(1, 0);
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+    nodes.ask(client, &request, 7);
+    nodes
+}
+
+fn crowd<C: Call>(nodes: &mut Nodes, size: usize, call: &C) -> Vec<Client> {
+    let clients = Vec::from_iter((0..size).map(|_| nodes.connect(1, 0)));
+    for &client in &clients {
+        nodes.send(client, call, 12);
+    }
+    clients
+}
+
+fn answered(nodes: &Nodes, clients: &[Client]) -> usize {
+    let has_answer = |it: &&Client| nodes.received.contains_key(it);
+    clients.iter().filter(has_answer).count()
+}
+
+#[test]
+fn large_metadata_are_made_one_in_a_turn_also_those_that_waited_for_a_start() {
+    let mut nodes = with_a_topic(300);
+    nodes.kill(NodeId(1));
+    nodes.start(NodeId(1));
+    for request in [metadata(&["t"]), metadata(&[]).with_topics(None)] {
+        let wide = crowd(&mut nodes, 5, &request);
+        let narrow = crowd(&mut nodes, 3, &metadata(&["other"]));
+        nodes.run_until("the first", |nodes| answered(nodes, &wide) > 0);
+        assert_eq!(answered(&nodes, &narrow), 3);
+        for count in 1..=5 {
+            assert_eq!(answered(&nodes, &wide), count);
+            nodes.turn();
+        }
+        let last = nodes.answer::<MetadataRequest>(wide[4], 12);
+        assert_eq!(last.topics[0].partitions.len(), 300);
+    }
+}
+
+/// A deadline that has come would do as well here, but a server's sockets get no turn before it.
+#[test]
+fn a_shard_asks_for_more_turns_while_any_wait_in_line() {
+    let mut nodes = with_a_topic(1);
+    crowd(&mut nodes, 20, &metadata(&["t"]));
+    let now = nodes.clock();
+    let shard = &mut nodes.nodes.get_mut(&NodeId(1)).unwrap().shards[0];
+    assert_eq!([(); 3].map(|()| shard.turn(now).more), [true, true, false]);
+}
+
+#[test]
+fn a_record_is_acknowledged_before_its_crowd_has_it_and_then_all_have() {
+    let mut nodes = with_a_topic(2);
+    let producer = nodes.connect(1, 0);
+    let records = batch(nodes.wall_ms(), &["a"], None);
+    // One on each shard.
+    for partition in 0..2 {
+        nodes.produce(producer, "t", partition, &records);
+        let consumers = crowd(&mut nodes, 100, &fetch("t", &[(partition, 1)]));
+        nodes.run_for(Duration::from_millis(10));
+        nodes.produce(producer, "t", partition, &records);
+        assert!(answered(&nodes, &consumers) <= 8);
+        for consumer in consumers {
+            let answer = nodes.answer::<FetchRequest>(consumer, 12);
+            let got = answer.topics[0].partitions[0].records.as_ref();
+            assert_eq!(got.map(Bytes::len), Some(records.len()));
+        }
+    }
+}

@@ -10,11 +10,12 @@ import json
 import math
 import pathlib
 import time
+from collections.abc import Callable
 
 from highwater_site import HighwaterSite
-from kafka_site import KafkaSite
+from kafka_site import COMPILERS, KafkaSite
 from nats_site import NatsSite
-from processes import Failed, run, wait_for
+from processes import Failed, run, thread_seconds, wait_for
 
 # What a command may take beyond the time for which it sends.
 PATIENCE_S = 90
@@ -171,6 +172,18 @@ WARM_UP_SLICES_MAX = 40
 # Of one processor, while a slice lasts.
 WARM_UP_COMPILING_MAX = 0.05
 WARM_UP_RATE = 20_000
+
+
+def until_compiled(pids: list[int], work: Callable[[], object], say: Callable[[str], None]) -> None:
+    """Repeats some seconds of work until those of the processes that are Java compile no more."""
+    for _ in range(WARM_UP_SLICES_MAX):
+        compiled, began = thread_seconds(pids, COMPILERS), time.monotonic()
+        work()
+        compiling = (thread_seconds(pids, COMPILERS) - compiled) / (time.monotonic() - began)
+        say(f"warm-up: compilers take {compiling:.0%} of a processor")
+        if compiling < WARM_UP_COMPILING_MAX:
+            return
+    say("NOT WARM: the figures are worse than they could be")
 
 
 def warm(drivers: list[KafkaDriver], load: Load, say) -> None:

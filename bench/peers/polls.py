@@ -19,9 +19,9 @@ from collections.abc import Iterator
 import kafka_site
 from builds import build, order
 from highwater_site import HighwaterSite
-from loads import PATIENCE_S, WARM_UP_COMPILING_MAX, WARM_UP_SLICES_MAX, KafkaDriver, Load, last_line, wait_until_whole
+from loads import PATIENCE_S, KafkaDriver, Load, last_line, until_compiled, wait_until_whole
 from peers import PEERS, SYNCED, folder_of, say
-from processes import Failed, Servers, Unavailable, cpu_seconds, run, said_in_a_line, thread_seconds
+from processes import Failed, Servers, Unavailable, cpu_seconds, run, said_in_a_line
 from report import Spread, aligned
 
 HERE = pathlib.Path(__file__).parent
@@ -74,14 +74,7 @@ def warm(theirs: Java, driver: KafkaDriver, topic: str, load: Load) -> None:
     """Until each partition has been written to, and whatever is Java of servers and client compiles no more."""
     pids = [*driver.site.servers.pids, theirs.process.pid]
     load = dataclasses.replace(load, rate=max(WARM_UP_RATE, load.partitions // WARM_UP_SECONDS), seconds=WARM_UP_SECONDS)
-    for _ in range(WARM_UP_SLICES_MAX):
-        compiled = thread_seconds(pids, kafka_site.COMPILERS)
-        theirs.measure(driver, topic, load)
-        compiling = (thread_seconds(pids, kafka_site.COMPILERS) - compiled) / load.seconds
-        say(f"warm-up: compilers take {compiling:.0%} of a processor")
-        if compiling < WARM_UP_COMPILING_MAX:
-            return
-    say("NOT WARM: the figures are worse than they could be")
+    until_compiled(pids, lambda: theirs.measure(driver, topic, load), say)
 
 
 def take_turns(drivers: dict[str, KafkaDriver], theirs: Java, options: argparse.Namespace) -> dict[tuple, list]:

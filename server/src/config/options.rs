@@ -158,7 +158,7 @@ pub const OPTIONS: &[OptionDoc] = &[
         text: "Bytes of all buffers of the node together: requests, unsynced records, the tail \
                cache. Beyond it the node stops reading from its clients. What these have sent over \
                QUIC and nobody has read yet comes on top: up to a quarter for those who send much, \
-               64 KiB for each other connection.",
+               64 KiB for each other connection. So do fetch sessions, a sixteenth at most.",
     },
     OptionDoc {
         key: "limits.tail_cache_bytes",

@@ -132,7 +132,16 @@ fn power_of_bytes(count: u64) -> u32 {
 }
 
 /// The product of two polynomials, modulo the polynomial, bits reflected.
-const fn multiply(a: u32, mut b: u32) -> u32 {
+fn multiply(a: u32, b: u32) -> u32 {
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    if let Some(product) = fold::multiply(a, b) {
+        return product;
+    }
+    multiply_by_bits(a, b)
+}
+
+/// The same for any processor, and for the compiler.
+const fn multiply_by_bits(a: u32, mut b: u32) -> u32 {
     let mut product = 0;
     let mut bit = ONE;
     while bit != 0 {
@@ -154,10 +163,10 @@ const fn powers() -> [[u32; 256]; 8] {
     while n < powers.len() {
         let mut digit = 1;
         while digit < 256 {
-            powers[n][digit] = multiply(powers[n][digit - 1], step);
+            powers[n][digit] = multiply_by_bits(powers[n][digit - 1], step);
             digit += 1;
         }
-        step = multiply(powers[n][255], step);
+        step = multiply_by_bits(powers[n][255], step);
         n += 1;
     }
     powers

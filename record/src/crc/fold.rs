@@ -9,12 +9,12 @@
 )]
 
 use std::arch::x86_64::{
-    __m256i, _mm_crc32_u8, _mm_crc32_u64, _mm256_clmulepi64_epi128, _mm256_setr_epi64x,
-    _mm256_xor_si256,
+    __m256i, _mm_clmulepi64_si128, _mm_crc32_u8, _mm_crc32_u32, _mm_crc32_u64, _mm_cvtsi64_si128,
+    _mm_extract_epi32, _mm256_clmulepi64_epi128, _mm256_setr_epi64x, _mm256_xor_si256,
 };
 use std::mem::transmute;
 
-use super::{ONE, multiply};
+use super::{ONE, multiply_by_bits};
 use crate::buffer::prefetch;
 
 /// Registers that are folded side by side, so that no product waits for the one before it.
@@ -103,12 +103,29 @@ pub(crate) fn divide(remainder: u32, bytes: &[u8]) -> u32 {
     remainder
 }
 
+/// The product of two remainders by the polynomial, if the processor has carry-less products of any width.
+pub(super) fn multiply(a: u32, b: u32) -> Option<u32> {
+    let is_supported = is_x86_feature_detected!("pclmulqdq") && is_x86_feature_detected!("sse4.2");
+    // SAFETY: the processor has just said that it has what the function takes.
+    is_supported.then(|| unsafe { product(a, b) })
+}
+
+#[target_feature(enable = "pclmulqdq,sse4.2")]
+fn product(a: u32, b: u32) -> u32 {
+    // The product has 63 bits. One place on, x^0 is the highest of 64, as reflected words have it.
+    let (a, b) = (i64::from(a) << 1, i64::from(b));
+    let product = _mm_clmulepi64_si128::<0x00>(_mm_cvtsi64_si128(a), _mm_cvtsi64_si128(b));
+    let from_x32_on = _mm_extract_epi32::<0>(product).cast_unsigned();
+    let below_x32 = _mm_extract_epi32::<1>(product).cast_unsigned();
+    _mm_crc32_u32(0, from_x32_on) ^ below_x32
+}
+
 /// x^`exponent` modulo the polynomial.
 const fn power_of_x(exponent: u32) -> u32 {
     let mut power = ONE;
     let mut done = 0;
     while done < exponent {
-        power = multiply(ONE >> 1, power);
+        power = multiply_by_bits(ONE >> 1, power);
         done += 1;
     }
     power
@@ -117,6 +134,16 @@ const fn power_of_x(exponent: u32) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Products are linear in each factor, so those of single powers say it for all.
+    #[test]
+    fn the_processor_multiplies_as_the_compiler_does() {
+        let powers = || (0..u32::BITS).map(|exponent| ONE >> exponent);
+        for (a, b) in powers().flat_map(|a| powers().map(move |b| (a, b))) {
+            let product = crate::crc::multiply(a, b);
+            assert_eq!(product, multiply_by_bits(a, b), "{a:#x}, {b:#x}");
+        }
+    }
 
     /// Also where AVX-512 keeps [`crc32c`] from it.
     #[test]

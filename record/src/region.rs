@@ -4,14 +4,16 @@
 //! of the program too keeps the gaps between those that stay: a node with a thousand partitions had
 //! 270 MB of buffers and twice that of memory. Given back to the system each time, half a gigabyte
 //! a second comes again page by page. Here neighbours that are free become one again at once, the
-//! smallest gap that fits is taken, and pages that were touched stay until they are trimmed. Small buffers lie here
-//! too: with memory of their own, a node would keep the most that it ever needed of both kinds.
+//! smallest gap that fits is taken, untouched memory last, and pages that were touched stay until they
+//! are trimmed. Small buffers lie here too: with memory of their own, a node would keep the most that it
+//! ever needed of both kinds. The last few of those lie aside whole, since the next request wants the
+//! same sizes again.
 #![expect(
     unsafe_code,
     reason = "memory that outlives whoever uses a part of it is asked from the system"
 )]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ptr::NonNull;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -19,6 +21,10 @@ use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
 /// The huge pages of x86-64 and of most kernels for arm64, in bytes.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
+
+/// How many parts lie aside, and how large each may be, in bytes.
+const ASIDE_MAX: usize = 8;
+const ASIDE_BYTES_MAX: usize = 64 << 10;
 
 /// Address space, zeros at first, taken from the system as it is touched.
 #[derive(Debug)]
@@ -40,6 +46,10 @@ struct Free {
     by_len: BTreeSet<(usize, usize)>,
     /// Of each huge page up to the last that anything was given back in.
     pages: Vec<Freed>,
+    /// Parts that are no gaps yet, the newest last: where, and how long.
+    aside: VecDeque<(usize, usize)>,
+    /// Nothing was ever taken from here on.
+    untouched: usize,
 }
 
 /// When a part of a huge page was given back last.
@@ -60,6 +70,61 @@ impl Free {
     fn remove(&mut self, at: usize, len: usize) {
         self.gaps.remove(&at);
         self.by_len.remove(&(len, at));
+    }
+
+    fn take(&mut self, bytes: usize) -> Option<usize> {
+        if let Some(newest) = self.aside.iter().rposition(|&(_, len)| len == bytes) {
+            return self.aside.remove(newest).map(|(at, _)| at);
+        }
+        let (len, at) = self.touched_gap(bytes).or_else(|| {
+            self.leave_aside(0);
+            let any = || self.gaps_for(bytes).next();
+            self.touched_gap(bytes).or_else(any)
+        })?;
+        self.remove(at, len);
+        if len > bytes {
+            self.add(at + bytes, len - bytes);
+        }
+        self.untouched = self.untouched.max(at + bytes);
+        Some(at)
+    }
+
+    /// Those that have so many bytes, the smallest first: how long, and where.
+    fn gaps_for(&self, bytes: usize) -> impl Iterator<Item = (usize, usize)> {
+        self.by_len.range((bytes, 0)..).copied()
+    }
+
+    /// The first of them in memory that was used before. At most one is passed over: the region's end.
+    fn touched_gap(&self, bytes: usize) -> Option<(usize, usize)> {
+        let mut gaps = self.gaps_for(bytes);
+        gaps.find(|&(_, at)| at + bytes <= self.untouched)
+    }
+
+    fn give_back(&mut self, at: usize, bytes: usize) {
+        if bytes > ASIDE_BYTES_MAX {
+            return self.make_gap(at, bytes);
+        }
+        assert!(!self.aside.contains(&(at, bytes)), "given back twice");
+        self.leave_aside(ASIDE_MAX - 1);
+        self.aside.push_back((at, bytes));
+    }
+
+    /// Makes gaps of what lies aside, but for so many of the newest.
+    fn leave_aside(&mut self, parts: usize) {
+        while self.aside.len() > parts
+            && let Some((at, bytes)) = self.aside.pop_front()
+        {
+            self.make_gap(at, bytes);
+        }
+    }
+
+    fn make_gap(&mut self, at: usize, bytes: usize) {
+        self.join(at, bytes);
+        let pages = at / HUGE_PAGE_BYTES..(at + bytes).div_ceil(HUGE_PAGE_BYTES);
+        if self.pages.len() < pages.end {
+            self.pages.resize(pages.end, Freed::LongAgo);
+        }
+        self.pages[pages].fill(Freed::SinceLastTrim);
     }
 
     /// Makes a stretch free, and one with the gaps beside it.
@@ -159,31 +224,21 @@ impl Region {
             bytes > 0 && bytes.is_multiple_of(self.alignment),
             "a part of {bytes} bytes"
         );
-        let mut free = self.free();
-        let &(len, at) = free.by_len.range((bytes, 0)..).next()?;
-        free.remove(at, len);
-        if len > bytes {
-            free.add(at + bytes, len - bytes);
-        }
+        let at = self.free().take(bytes)?;
         // SAFETY: free ranges lie within the mapping.
         Some(unsafe { self.start.add(at) })
     }
 
-    /// Takes back what [`take`](Region::take) gave.
+    /// Takes back what [`take`](Region::take) gave, once.
     ///
     /// # Panics
     ///
-    /// If it is no part of this region, or free.
+    /// If it is no part of this region, or is seen to be free: a small one is held against the gaps only when it
+    /// becomes one.
     pub(crate) fn give_back(&self, part: NonNull<u8>, bytes: usize) {
         let at = part.addr().get().wrapping_sub(self.start.addr().get());
         assert!(at < self.len && bytes <= self.len - at, "a part of another");
-        let mut free = self.free();
-        free.join(at, bytes);
-        let pages = at / HUGE_PAGE_BYTES..(at + bytes).div_ceil(HUGE_PAGE_BYTES);
-        if free.pages.len() < pages.end {
-            free.pages.resize(pages.end, Freed::LongAgo);
-        }
-        free.pages[pages].fill(Freed::SinceLastTrim);
+        self.free().give_back(at, bytes);
     }
 
     /// Gives the system those huge pages back that nobody has had a part of since the last trim; how many
@@ -191,6 +246,7 @@ impl Region {
     ///
     /// The lock is not held while the system works: that may wait for whoever maps a file.
     pub(crate) fn trim(&self) -> usize {
+        self.free().leave_aside(0);
         let pages = self.free().pages.len();
         let mut released = 0;
         for page in (0..pages).filter(|&page| self.free().take_unused(page)) {
@@ -241,6 +297,17 @@ mod tests {
     }
 
     #[test]
+    fn the_last_small_parts_come_again_newest_first() {
+        let region = Region::new(HUGE_PAGE_BYTES, PART).unwrap();
+        let take_all = || [PART; ASIDE_MAX + 2].map(|bytes| region.take(bytes).unwrap());
+        let mut parts = take_all();
+        parts.iter().for_each(|&it| region.give_back(it, PART));
+        parts[2..].reverse();
+        parts.rotate_left(2);
+        assert_eq!(take_all(), parts, "the two oldest were a gap");
+    }
+
+    #[test]
     fn a_large_one_is_made_of_whole_huge_pages() {
         let region = Region::new(HUGE_PAGE_BYTES + PART, PART).unwrap();
         let first = region.take(HUGE_PAGE_BYTES).unwrap();
@@ -264,18 +331,26 @@ mod tests {
     #[test]
     fn parts_do_not_overlap_and_lie_in_the_smallest_gap_that_fits() {
         let region = Region::new(64 * PART, PART).unwrap();
+        // None of it is untouched.
+        region.give_back(region.take(64 * PART).unwrap(), 64 * PART);
         let mut rng = fastrand::Rng::with_seed(2);
         let mut held: Vec<(NonNull<u8>, usize)> = Vec::new();
         for _ in 0..10_000 {
             if rng.bool() {
                 let bytes = rng.usize(1..9) * PART;
+                let are_all_gaps = rng.u8(..10) == 0;
+                if are_all_gaps {
+                    region.free().leave_aside(0);
+                }
                 let gaps = region.free().gaps.clone();
                 let fitting = gaps.into_iter().filter(|&(_, len)| len >= bytes);
                 let smallest = fitting.min_by_key(|&(_, len)| len);
                 let part = region.take(bytes);
                 let start = region.start.addr().get();
                 let at = part.map(|part| part.addr().get() - start);
-                assert_eq!(at, smallest.map(|(at, _)| at));
+                if are_all_gaps {
+                    assert_eq!(at, smallest.map(|(at, _)| at));
+                }
                 let Some(part) = part else {
                     continue;
                 };

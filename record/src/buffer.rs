@@ -490,19 +490,13 @@ impl BufferMut {
             let first = self.block.sums.set(sums.into());
             first.expect("a block is frozen once, by its only writer");
         }
-        self.share_block(self.front..self.end)
+        // Without a writer all bytes are frozen.
+        Buffer::of_block(self.block, self.front..self.end)
     }
 
     fn share_block(&mut self, range: Range<usize>) -> Buffer {
         self.frozen.insert(range.clone());
-        Buffer {
-            inner: Inner::Block {
-                start: self.block.at(range.start),
-                len: range.len(),
-                block: Arc::clone(&self.block),
-                apart: None,
-            },
-        }
+        Buffer::of_block(Arc::clone(&self.block), range)
     }
 
     /// A written range of positions in block coordinates.
@@ -747,6 +741,19 @@ impl Buffer {
         match &self.inner {
             Inner::Block { block, .. } => block.size(),
             Inner::Bytes(bytes) => bytes.len(),
+        }
+    }
+
+    /// Bytes of a block that are frozen.
+    fn of_block(block: Arc<Block>, range: Range<usize>) -> Buffer {
+        assert!(range.end <= block.size());
+        Buffer {
+            inner: Inner::Block {
+                start: block.at(range.start),
+                len: range.len(),
+                block,
+                apart: None,
+            },
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Who belongs to a group, and what a quorum of it is (thesis, sections 4.2 and 4.3).
 
-use crate::nodes::NodeSet;
+use smallvec::SmallVec;
+
+use crate::nodes::{IN_PLACE, NodeSet};
 use crate::types::NodeId;
 
 /// The members of a group.
@@ -76,10 +78,7 @@ impl Membership {
 
 /// The largest value that a majority of `voters` has reached.
 fn majority_value<T: Ord + Copy>(voters: &NodeSet, value: &impl Fn(NodeId) -> T) -> Option<T> {
-    let reached_by = |bar: T| voters.iter().filter(|&v| value(v) >= bar).count();
-    voters
-        .iter()
-        .map(value)
-        .filter(|&bar| reached_by(bar) > voters.len() / 2)
-        .max()
+    let mut values: SmallVec<[T; IN_PLACE]> = voters.iter().map(value).collect();
+    values.sort_unstable();
+    values.iter().nth_back(voters.len() / 2).copied()
 }

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::types::NodeId;
 
 /// How many nodes lie in place; for more the heap is asked.
-const IN_PLACE: usize = 4;
+pub(crate) const IN_PLACE: usize = 4;
 
 /// A set of few nodes, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

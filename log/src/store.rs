@@ -87,7 +87,7 @@ pub struct Store<S> {
     /// What found no room, memory or descriptors, and when to try again: no more than would be
     /// under way otherwise.
     refused: Vec<(Duration, Action)>,
-    actions: BTreeMap<Token, Action>,
+    actions: FxHashMap<Token, Action>,
     /// By their paths, directories that are synced for whoever waits for that.
     shared_syncs: BTreeMap<&'static str, SharedSync>,
     next_token: u64,
@@ -588,10 +588,9 @@ impl<S: Storage> Store<S> {
     }
 
     fn report_persisted(&mut self) {
-        let touched: Vec<GroupId> = self.dirty.iter().copied().collect();
-        for group in touched {
-            self.report(group);
-        }
+        let dirty = std::mem::take(&mut self.dirty);
+        dirty.iter().for_each(|&group| self.report(group));
+        self.dirty = dirty;
     }
 
     fn report(&mut self, group: GroupId) {

@@ -31,6 +31,9 @@ impl<S: Storage> Store<S> {
 
     /// Tries again what has waited for long enough.
     pub(super) fn try_again(&mut self) {
+        if self.refused.is_empty() {
+            return;
+        }
         let now = self.now;
         let refused = std::mem::take(&mut self.refused).into_iter();
         let (due, later): (Vec<_>, Vec<_>) = refused.partition(|&(at, _)| at <= now);

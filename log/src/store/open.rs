@@ -120,7 +120,7 @@ impl<S: Storage> Store<S> {
             idle_push_from: Duration::ZERO,
             waiting: VecDeque::new(),
             refused: Vec::new(),
-            actions: BTreeMap::new(),
+            actions: FxHashMap::default(),
             shared_syncs: BTreeMap::new(),
             next_token: 0,
             jobs: BTreeMap::new(),

@@ -88,6 +88,9 @@ impl<S: Storage> Store<S> {
     }
 
     pub(super) fn unlink_next(&mut self) {
+        if self.unlinks.urgent.is_empty() && self.unlinks.others.is_empty() {
+            return;
+        }
         let lately = |at: Option<Duration>, time| at.is_some_and(|at| self.now < at + time);
         let room_is_short = lately(self.room.made_at, ROOM_MADE_INTERVAL * 2);
         let hurries = room_is_short || !lately(self.wrote_at, WRITES_GO_ON);

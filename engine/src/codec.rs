@@ -57,8 +57,18 @@ pub(crate) trait Put {
 }
 
 impl Put for Vec<u8> {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
+    }
+}
+
+/// Room that was left for fields; the slice is what remains of it.
+impl Put for &mut [u8] {
+    #[inline]
+    fn put(&mut self, bytes: &[u8]) {
+        let room = self.split_off_mut(..bytes.len());
+        room.expect("room was left for it").copy_from_slice(bytes);
     }
 }
 

@@ -5,19 +5,24 @@ use highwater_log::{Base, Entry, EntryKind, Position};
 use highwater_record::{Buffer, crc32c};
 
 use super::wire::{
-    FLAG_HAS_PULSE, FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, Put, VERSION, outcome, tag, width,
+    FLAG_HAS_PULSE, FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, VERSION, outcome, tag, width,
 };
 use super::{
     BeatAnswers, BeatRepeat, Beats, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES_MAX, RepeatAnswer,
     Route, SECTIONS_MAX, Section,
 };
+use crate::codec::Put;
 use crate::io::LeaderHint;
 use crate::ops::GroupId;
 use crate::positions;
 
+/// Room for the headers of a frame with a short append or a few answers, in bytes: most have no more.
+const HEADERS_BYTES_USUAL: usize = 256;
+
 /// Gathers sections for one peer, session and lane, and makes frames of them.
 #[derive(Debug)]
 pub struct FrameBuilder {
+    /// Empty until a frame is begun, so that a builder at rest has no memory.
     headers: Vec<u8>,
     sections: u32,
     bodies: Vec<Buffer>,
@@ -35,7 +40,7 @@ impl FrameBuilder {
     #[must_use]
     pub fn new() -> FrameBuilder {
         FrameBuilder {
-            headers: vec![0; HEADER_BYTES],
+            headers: Vec::new(),
             sections: 0,
             bodies: Vec::new(),
             body_bytes: 0,
@@ -60,6 +65,7 @@ impl FrameBuilder {
     ///
     /// If a section's message and its entries or base do not belong together.
     pub fn push(&mut self, section: &Section) {
+        self.begin_frame();
         self.sections += 1;
         match section {
             Section::Message { group, message } => self.push_message(*group, message),
@@ -98,13 +104,13 @@ impl FrameBuilder {
             Section::Supply { group, entries } => {
                 self.headers.put_u8(tag::SUPPLY);
                 self.headers.put_u64(group.0);
-                self.headers.put_len(entries.len());
+                self.headers.put_count(entries.len());
                 entries.iter().for_each(|entry| self.put_entry(entry));
             }
             Section::Service { to_shard, message } => {
                 self.headers.put_u8(tag::SERVICE);
                 self.headers.put_u16(*to_shard);
-                self.headers.put_len(message.len());
+                self.headers.put_count(message.len());
                 self.headers.put_u32(crc32c(message));
                 self.put_body(message);
             }
@@ -117,18 +123,20 @@ impl FrameBuilder {
     ///
     /// If the headers exceed [`FRAME_HEADER_BYTES_MAX`].
     pub fn finish(&mut self, route: &Route, from_shard: u16) -> Vec<Buffer> {
+        self.begin_frame();
         let built = std::mem::take(self);
         let mut headers = built.headers;
         assert!(
             headers.len() <= FRAME_HEADER_BYTES_MAX,
             "a frame's headers are bounded by what is pushed between two looks at is_full"
         );
-        let mut front = Vec::with_capacity(HEADER_BYTES);
+        let headers_len = headers.len();
+        let mut front = &mut headers[..HEADER_BYTES];
         front.put_u32(0);
         front.put(&MAGIC);
         front.put_u16(VERSION);
         front.put_u16(FLAG_KNOWS_REPEATS | FLAG_HAS_PULSE);
-        front.put_len(headers.len());
+        front.put_count(headers_len);
         front.put(&route.cluster.0);
         front.put_u32(route.from.0);
         front.put_u32(route.to.0);
@@ -139,13 +147,20 @@ impl FrameBuilder {
         front.put_u16(0);
         front.put_u32(built.sections);
         front.put_u64(u64::try_from(built.body_bytes).expect("a length fits into 64 bits"));
-        assert_eq!(front.len(), HEADER_BYTES);
-        headers[..HEADER_BYTES].copy_from_slice(&front);
+        assert!(front.is_empty(), "the fields fill the header");
         let crc = crc32fast::hash(&headers[4..]);
         headers[..4].copy_from_slice(&crc.to_le_bytes());
-        std::iter::once(Buffer::from(headers))
-            .chain(built.bodies)
-            .collect()
+        let mut chunks = built.bodies;
+        chunks.insert(0, Buffer::from(headers));
+        chunks
+    }
+
+    /// Leaves room for the frame's own header, unless that is done.
+    fn begin_frame(&mut self) {
+        if self.headers.is_empty() {
+            self.headers = Vec::with_capacity(HEADERS_BYTES_USUAL);
+            self.headers.put(&[0; HEADER_BYTES]);
+        }
     }
 
     fn begin(&mut self, tag: u8, group: GroupId, term: Term) {
@@ -245,7 +260,7 @@ impl FrameBuilder {
         self.headers.put_u64(window);
         self.put_id(previous);
         self.headers.put_u64(commit.0);
-        self.headers.put_len(entries.len());
+        self.headers.put_count(entries.len());
         for (entry, meta) in entries.iter().zip(metas) {
             assert_eq!(
                 positions::id_from_log(entry.id),
@@ -269,7 +284,7 @@ impl FrameBuilder {
         self.headers.put_u32(entry.append_time);
         self.headers.put_u64(entry.chain.0);
         self.headers.put_u32(entry.body_crc);
-        self.headers.put_len(entry.body.len());
+        self.headers.put_count(entry.body.len());
         assert_eq!(self.headers.len() - before, width::ENTRY);
         self.put_body(&entry.body);
     }
@@ -295,9 +310,9 @@ impl FrameBuilder {
         self.headers.put_u64(chain.0);
         self.headers.put_u64(offset.0);
         self.headers.put_u64(base.log_start_offset.0);
-        self.headers.put_len(base.state.len());
+        self.headers.put_count(base.state.len());
         self.headers.put_u32(crc32c(&base.state));
-        self.headers.put_len(base.epochs.len());
+        self.headers.put_count(base.epochs.len());
         for epoch in &base.epochs {
             self.headers.put_u32(epoch.term.0);
             self.headers.put_u64(epoch.first_index.0);
@@ -312,7 +327,7 @@ impl FrameBuilder {
             false => tag::BEATS,
         });
         self.headers.put_u64(beats.round.0);
-        self.headers.put_len(beats.rows.len());
+        self.headers.put_count(beats.rows.len());
         for (group, row) in &beats.rows {
             self.headers.put_u64(group.0);
             self.headers.put_u32(row.term.get());
@@ -325,7 +340,7 @@ impl FrameBuilder {
         self.headers.put_u8(tag::BEAT_ANSWERS);
         self.headers.put_u16(answers.to_shard);
         self.headers.put_u64(answers.round.0);
-        self.headers.put_len(answers.answered.len());
+        self.headers.put_count(answers.answered.len());
         for &(first, count) in &answers.answered {
             self.headers.put_u32(first);
             self.headers.put_u32(count);
@@ -350,7 +365,7 @@ impl FrameBuilder {
     }
 
     fn put_exceptions(&mut self, exceptions: &[(u32, BeatException)]) {
-        self.headers.put_len(exceptions.len());
+        self.headers.put_count(exceptions.len());
         for &(place, exception) in exceptions {
             self.headers.put_u32(place);
             let (kind, term) = match exception {
@@ -364,7 +379,7 @@ impl FrameBuilder {
 
     fn push_leaders(&mut self, leaders: &[LeaderHint]) {
         self.headers.put_u8(tag::LEADERS);
-        self.headers.put_len(leaders.len());
+        self.headers.put_count(leaders.len());
         for hint in leaders {
             self.headers.put_u64(hint.group.0);
             self.headers.put_u32(hint.epoch.get());

@@ -54,38 +54,6 @@ pub(super) mod width {
     pub(crate) const LEADER: usize = 16;
 }
 
-/// Appends numbers.
-pub(super) trait Put {
-    fn put(&mut self, bytes: &[u8]);
-
-    fn put_u8(&mut self, value: u8) {
-        self.put(&[value]);
-    }
-
-    fn put_u16(&mut self, value: u16) {
-        self.put(&value.to_le_bytes());
-    }
-
-    fn put_u32(&mut self, value: u32) {
-        self.put(&value.to_le_bytes());
-    }
-
-    fn put_u64(&mut self, value: u64) {
-        self.put(&value.to_le_bytes());
-    }
-
-    /// A count or length; frames stay far below 2^32 bytes.
-    fn put_len(&mut self, len: usize) {
-        self.put_u32(u32::try_from(len).expect("a frame has fewer than 2^32 of anything"));
-    }
-}
-
-impl Put for Vec<u8> {
-    fn put(&mut self, bytes: &[u8]) {
-        self.extend_from_slice(bytes);
-    }
-}
-
 /// Takes numbers off the front of bytes, or says that there are none.
 #[derive(Debug)]
 pub(super) struct Reader<'a> {

@@ -9,6 +9,7 @@ use highwater_log::Incarnation;
 use super::config::{ShardConfig, Timing};
 use super::pulse::Pulse;
 use super::standing::{PartId, Standing};
+use crate::io::Output;
 use crate::ops::GroupId;
 use crate::peer::{FrameBuilder, Route, Section};
 use crate::service::Reach;
@@ -20,6 +21,9 @@ const ROUNDS_MAX: usize = 64;
 /// own: else the regular ones, on which leaders live, would be forgotten before they are answered.
 /// Reads whose round is forgotten wait for a regular one.
 const ROUNDS_FOR_READS_MAX: usize = 256;
+
+/// By their numbers.
+const LANES: [Lane; 3] = [Lane::Control, Lane::Append, Lane::Bulk];
 
 /// A link that is up.
 #[derive(Debug)]
@@ -34,8 +38,8 @@ pub(super) struct Link {
     rounds_for_reads: VecDeque<Round>,
     standing: Standing,
     pulse: Pulse,
-    /// Those by which a frame goes at the end of this turn.
-    lanes: BTreeMap<Lane, LaneOut>,
+    /// Of each of the [`LANES`], if a frame goes by it at the end of this turn.
+    lanes: [Option<LaneOut>; LANES.len()],
 }
 
 /// Why a round of beats is sent.
@@ -77,14 +81,6 @@ pub(super) struct Links {
     by_node: BTreeMap<NodeId, Link>,
 }
 
-/// A frame ready to go.
-pub(super) struct FrameOut {
-    pub(super) to: NodeId,
-    pub(super) session: Session,
-    pub(super) lane: Lane,
-    pub(super) chunks: Vec<highwater_record::Buffer>,
-}
-
 impl Links {
     pub(super) fn new(config: &ShardConfig) -> Links {
         Links {
@@ -120,7 +116,7 @@ impl Links {
             rounds_for_reads: VecDeque::new(),
             standing: Standing::default(),
             pulse: Pulse::new(&self.timing),
-            lanes: BTreeMap::new(),
+            lanes: Default::default(),
         };
         self.by_node.insert(node, link);
     }
@@ -167,18 +163,17 @@ impl Links {
             session,
             ..self.me
         };
-        let out = link.lanes.entry(lane).or_default();
+        let out = link.lanes[lane as usize].get_or_insert_default();
         if out.builder.is_full() {
             out.full.push(out.builder.finish(&route, self.shard));
         }
         out.builder.push(section);
     }
 
-    /// Finishes all frames.
-    pub(super) fn finish(&mut self) -> Vec<FrameOut> {
-        let mut frames = Vec::new();
+    /// Finishes all frames, and puts them out.
+    pub(super) fn finish(&mut self, mut put_out: impl FnMut(Output)) {
         for (&to, link) in &mut self.by_node {
-            if link.lanes.is_empty() {
+            if link.lanes.iter().all(Option::is_none) {
                 continue;
             }
             let route = Route {
@@ -187,17 +182,20 @@ impl Links {
                 session: link.session,
                 ..self.me
             };
-            for (lane, mut out) in std::mem::take(&mut link.lanes) {
-                out.full.push(out.builder.finish(&route, self.shard));
-                frames.extend(out.full.into_iter().map(|chunks| FrameOut {
+            for lane in LANES {
+                let Some(mut out) = link.lanes[lane as usize].take() else {
+                    continue;
+                };
+                let frame = |chunks| Output::PeerFrame {
                     to,
                     session: link.session,
                     lane,
                     chunks,
-                }));
+                };
+                out.full.into_iter().map(frame).for_each(&mut put_out);
+                put_out(frame(out.builder.finish(&route, self.shard)));
             }
         }
-        frames
     }
 
     /// The first peer whose beats are due; they are due again an interval later.
@@ -212,7 +210,7 @@ impl Links {
     /// Beats are due: the first shard sends a frame in any case. See [`Pulse::beat`].
     pub(super) fn pulse(&mut self, to: NodeId) -> Option<Reach> {
         let link = self.by_node.get_mut(&to).filter(|_| self.shard == 0)?;
-        link.lanes.entry(Lane::Control).or_default();
+        link.lanes[Lane::Control as usize].get_or_insert_default();
         link.pulse.beat()
     }
 

@@ -11,7 +11,7 @@ use super::Shard;
 use crate::io::{LeaderHint, Now, Output, ShardId, ShardMessage};
 use crate::ops::GroupId;
 use crate::partition::PeerSend;
-use crate::peer::{self, Beats, Section};
+use crate::peer::{self, BeatAnswers, BeatRepeat, Beats, RepeatAnswer, Section};
 use crate::service::{Reach, Service, ServiceAddress};
 
 /// The largest message between services that travels with votes and beats, in bytes.
@@ -92,14 +92,13 @@ impl<S: Storage, V: Service> Shard<S, V> {
             self.tell_reach(now, from, reach);
         }
         let mut elsewhere: BTreeMap<ShardId, Vec<Section>> = BTreeMap::new();
+        let shards = self.config.shards;
+        let mut hand_to = |shard, part| match shard == self.config.shard {
+            true => self.section(now, from, frame.from_shard, session, part),
+            false => elsewhere.entry(shard).or_default().push(part),
+        };
         for section in frame.sections {
-            for (shard, part) in self.split(section) {
-                if shard == self.config.shard {
-                    self.section(now, from, frame.from_shard, session, part);
-                } else {
-                    elsewhere.entry(shard).or_default().push(part);
-                }
-            }
+            split(section, shards, &mut hand_to);
         }
         for (to, sections) in elsewhere {
             let message = ShardMessage::Peer {
@@ -139,65 +138,6 @@ impl<S: Storage, V: Service> Shard<S, V> {
             && let Some(standing) = self.links.standing(from)
         {
             standing.knows_repeats = knows_repeats;
-        }
-    }
-
-    /// The parts of a section, by the shard that each is for.
-    fn split(&self, section: Section) -> Vec<(ShardId, Section)> {
-        let shards = self.config.shards;
-        if let Some(group) = section.group() {
-            return vec![(ShardId::of_group(group, shards), section)];
-        }
-        match section {
-            Section::Beats(beats) => {
-                let mut parts: BTreeMap<ShardId, Beats> = BTreeMap::new();
-                for (row, place) in beats.rows.into_iter().zip(beats.places) {
-                    let shard = ShardId::of_group(row.0, shards);
-                    let part = parts.entry(shard).or_insert_with(|| Beats {
-                        round: beats.round,
-                        rows: Vec::new(),
-                        places: Vec::new(),
-                        is_kept: beats.is_kept,
-                    });
-                    part.rows.push(row);
-                    part.places.push(place);
-                }
-                let parts = parts.into_iter();
-                parts
-                    .map(|(shard, beats)| (shard, Section::Beats(beats)))
-                    .collect()
-            }
-            Section::BeatAnswers(answers) => {
-                let shard = ShardId(answers.to_shard);
-                let is_here = shard.0 < shards;
-                let part = is_here.then_some((shard, Section::BeatAnswers(answers)));
-                part.into_iter().collect()
-            }
-            Section::Repeat(repeat) => {
-                let shard = ShardId(repeat.to_shard);
-                let part = (shard.0 < shards).then_some((shard, Section::Repeat(repeat)));
-                part.into_iter().collect()
-            }
-            Section::RepeatAnswer(answer) => {
-                let shard = ShardId(answer.to_shard);
-                let part = (shard.0 < shards).then_some((shard, Section::RepeatAnswer(answer)));
-                part.into_iter().collect()
-            }
-            Section::Service { to_shard, message } => {
-                let shard = ShardId(to_shard);
-                let part =
-                    (shard.0 < shards).then_some((shard, Section::Service { to_shard, message }));
-                part.into_iter().collect()
-            }
-            Section::Leaders(hints) => (0..shards)
-                .map(|shard| (ShardId(shard), Section::Leaders(hints.clone())))
-                .collect(),
-            Section::Message { .. }
-            | Section::Append { .. }
-            | Section::Base { .. }
-            | Section::LogStart { .. }
-            | Section::Wanted { .. }
-            | Section::Supply { .. } => unreachable!("these are of one group"),
         }
     }
 
@@ -328,16 +268,57 @@ impl<S: Storage, V: Service> Shard<S, V> {
             } = send;
             self.links.push(to, session, lane, &section);
         }
-        for frame in self.links.finish() {
+        self.links.finish(|frame| {
             self.counters.frames_sent += 1;
-            self.outputs.push_back(Output::PeerFrame {
-                to: frame.to,
-                session: frame.session,
-                lane: frame.lane,
-                chunks: frame.chunks,
-            });
+            self.outputs.push_back(frame);
+        });
+    }
+}
+
+/// Hands each part of a section to the one of so many shards that it is for, if there is that one.
+fn split(section: Section, shards: u16, hand_to: &mut impl FnMut(ShardId, Section)) {
+    match section {
+        Section::Message { group, .. }
+        | Section::Append { group, .. }
+        | Section::Base { group, .. }
+        | Section::LogStart { group, .. }
+        | Section::Wanted { group, .. }
+        | Section::Supply { group, .. } => hand_to(ShardId::of_group(group, shards), section),
+        Section::BeatAnswers(BeatAnswers { to_shard, .. })
+        | Section::Repeat(BeatRepeat { to_shard, .. })
+        | Section::RepeatAnswer(RepeatAnswer { to_shard, .. })
+        | Section::Service { to_shard, .. } => {
+            if to_shard < shards {
+                hand_to(ShardId(to_shard), section);
+            }
+        }
+        Section::Beats(beats) => {
+            for (shard, part) in split_beats(beats, shards) {
+                hand_to(shard, Section::Beats(part));
+            }
+        }
+        Section::Leaders(hints) => {
+            for shard in 0..shards {
+                hand_to(ShardId(shard), Section::Leaders(hints.clone()));
+            }
         }
     }
+}
+
+fn split_beats(beats: Beats, shards: u16) -> BTreeMap<ShardId, Beats> {
+    let mut parts = BTreeMap::new();
+    for (row, place) in beats.rows.into_iter().zip(beats.places) {
+        let shard = ShardId::of_group(row.0, shards);
+        let part = parts.entry(shard).or_insert_with(|| Beats {
+            round: beats.round,
+            rows: Vec::new(),
+            places: Vec::new(),
+            is_kept: beats.is_kept,
+        });
+        part.rows.push(row);
+        part.places.push(place);
+    }
+    parts
 }
 
 fn says_busy(section: &Section) -> bool {

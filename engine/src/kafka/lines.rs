@@ -125,6 +125,9 @@ impl Lines {
 
     /// From when on a further turn would serve somebody.
     pub(super) fn next_due(&self) -> Option<Duration> {
+        if self.waiting.iter().all(BTreeMap::is_empty) {
+            return None;
+        }
         Line::ALL.into_iter().filter_map(|it| self.due(it)).min()
     }
 

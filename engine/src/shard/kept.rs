@@ -34,7 +34,7 @@ pub(super) struct KeptRound {
     pub(super) session: Session,
     pub(super) rows: Vec<KeptRow>,
     /// When it came, or was last repeated.
-    pub(super) heard: Duration,
+    heard: Duration,
     /// The rows that do not stand: whenever they are repeated somebody has to look at them.
     pub(super) odd: BTreeSet<usize>,
 }
@@ -43,6 +43,8 @@ pub(super) struct KeptRound {
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     rounds: BTreeMap<KeptId, KeptRound>,
+    /// The same by when they were heard. Each turn asks for the first, and each shard of each peer has some.
+    by_heard: BTreeSet<(Duration, KeptId)>,
 }
 
 impl Kept {
@@ -52,11 +54,15 @@ impl Kept {
     }
 
     pub(super) fn insert(&mut self, id: KeptId, round: KeptRound) {
+        self.remove(id);
+        self.by_heard.insert((round.heard, id));
         self.rounds.insert(id, round);
     }
 
     fn remove(&mut self, id: KeptId) -> Option<KeptRound> {
-        self.rounds.remove(&id)
+        let round = self.rounds.remove(&id)?;
+        self.by_heard.remove(&(round.heard, id));
+        Some(round)
     }
 
     /// The round that has to go for another one of this shard of a peer.
@@ -76,21 +82,22 @@ impl Kept {
         rounds.copied().collect()
     }
 
-    /// Those that were not heard for so long.
-    pub(super) fn silent(&self, now: Duration, patience: Duration) -> Vec<KeptId> {
-        let rounds = self.rounds.iter();
-        let silent = rounds.filter(|(_, round)| round.heard + patience <= now);
-        silent.map(|(id, _)| *id).collect()
+    /// One that was not heard for so long.
+    fn silent(&self, now: Duration, patience: Duration) -> Option<KeptId> {
+        let &(heard, id) = self.by_heard.first()?;
+        (heard + patience <= now).then_some(id)
     }
 
     /// When the first will have been silent for so long.
     pub(super) fn next_silent(&self, patience: Duration) -> Option<Duration> {
-        self.rounds.values().map(|it| it.heard + patience).min()
+        self.by_heard.first().map(|&(heard, _)| heard + patience)
     }
 
     /// A round is repeated.
     pub(super) fn hear(&mut self, id: KeptId, now: Duration) {
         if let Some(round) = self.rounds.get_mut(&id) {
+            self.by_heard.remove(&(round.heard, id));
+            self.by_heard.insert((now, id));
             round.heard = now;
         }
     }
@@ -259,7 +266,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             return;
         }
         let patience = self.config.timing.election_timeout_min;
-        for id in self.kept.silent(now.monotonic, patience) {
+        while let Some(id) = self.kept.silent(now.monotonic, patience) {
             self.counters.repeats_missed += 1;
             self.let_go(id);
         }

@@ -298,9 +298,30 @@ pub enum ConfigChange<'a> {
 }
 
 /// The configs of one topic: what it has of its own, defaults for everything else.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicConfigs {
     own: BTreeMap<&'static str, String>,
+    rules: BatchRules,
+}
+
+/// What each batch is held against, read from the texts whenever one changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct BatchRules {
+    max_message_bytes: usize,
+    log_append_time: bool,
+    timestamp_after_max_ms: i64,
+    timestamp_before_max_ms: i64,
+}
+
+impl Default for TopicConfigs {
+    fn default() -> TopicConfigs {
+        let mut configs = TopicConfigs {
+            own: BTreeMap::new(),
+            rules: BatchRules::default(),
+        };
+        configs.read_rules();
+        configs
+    }
 }
 
 impl TopicConfigs {
@@ -322,6 +343,7 @@ impl TopicConfigs {
             ConfigChange::Set(value) => value.to_owned(),
             ConfigChange::Unset => {
                 self.own.remove(key.name);
+                self.read_rules();
                 return Ok(());
             }
             ConfigChange::Append(_) | ConfigChange::Subtract(_) if key.kind != ConfigType::List => {
@@ -334,6 +356,7 @@ impl TopicConfigs {
         };
         let value = key.check(&value, replicas)?;
         self.own.insert(key.name, value);
+        self.read_rules();
         Ok(())
     }
 
@@ -371,13 +394,13 @@ impl TopicConfigs {
     /// The largest record batch, in bytes.
     #[must_use]
     pub fn max_message_bytes(&self) -> usize {
-        usize::try_from(self.number(MAX_MESSAGE_BYTES)).expect("checked to be 0 to 8 MiB")
+        self.rules.max_message_bytes
     }
 
     /// Whether the leader's clock replaces the producer's timestamps.
     #[must_use]
     pub fn log_append_time(&self) -> bool {
-        self.text(TIMESTAMP_TYPE) == LOG_APPEND_TIME
+        self.rules.log_append_time
     }
 
     /// Whether a producer's timestamp (milliseconds since the Unix epoch) is near enough to the
@@ -387,13 +410,23 @@ impl TopicConfigs {
         let ahead = timestamp.saturating_sub(now_ms);
         let behind = now_ms.saturating_sub(timestamp);
         timestamp == -1
-            || (ahead <= self.number(TIMESTAMP_AFTER_MAX_MS)
-                && behind <= self.number(TIMESTAMP_BEFORE_MAX_MS))
+            || (ahead <= self.rules.timestamp_after_max_ms
+                && behind <= self.rules.timestamp_before_max_ms)
     }
 
     /// Whether a record can be too old. By default none is.
     pub(crate) fn limits_age(&self) -> bool {
-        self.own.contains_key(TIMESTAMP_BEFORE_MAX_MS)
+        self.rules.timestamp_before_max_ms < i64::MAX
+    }
+
+    fn read_rules(&mut self) {
+        let max_message_bytes = usize::try_from(self.number(MAX_MESSAGE_BYTES));
+        self.rules = BatchRules {
+            max_message_bytes: max_message_bytes.expect("checked to be 0 to 8 MiB"),
+            log_append_time: self.text(TIMESTAMP_TYPE) == LOG_APPEND_TIME,
+            timestamp_after_max_ms: self.number(TIMESTAMP_AFTER_MAX_MS),
+            timestamp_before_max_ms: self.number(TIMESTAMP_BEFORE_MAX_MS),
+        };
     }
 
     fn text(&self, name: &'static str) -> &str {

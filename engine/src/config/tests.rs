@@ -120,6 +120,17 @@ fn changes_set_unset_and_edit_lists() {
 }
 
 #[test]
+fn what_batches_are_held_against_follows_each_change() {
+    let mut configs = set(TIMESTAMP_BEFORE_MAX_MS, "10").unwrap();
+    let seen = |it: &TopicConfigs| (it.limits_age(), it.timestamp_is_near(89, 100));
+    assert_eq!(seen(&configs), (true, false));
+    configs
+        .change(TIMESTAMP_BEFORE_MAX_MS, ConfigChange::Unset, 3)
+        .unwrap();
+    assert_eq!(seen(&configs), (false, true));
+}
+
+#[test]
 fn long_values_are_neither_kept_nor_repeated_whole() {
     let long = "1".repeat(CONFIG_VALUE_BYTES_MAX + 1);
     let Err(ConfigError::Value { value, .. }) = set("retention.ms", &long) else {

@@ -251,6 +251,10 @@ impl ProducerStates {
         self.producers.is_empty()
     }
 
+    pub(crate) fn last_batch_of(&self, id: i64) -> Option<&RememberedBatch> {
+        self.producers.get(&id).map(Producer::last)
+    }
+
     /// Whether a batch may be appended next. Changes nothing: when it is appended,
     /// [`appended`](Self::appended) tells so.
     ///

@@ -13,6 +13,7 @@ import argparse
 import collections
 import contextlib
 import json
+import logging
 import os
 import pathlib
 import random
@@ -91,6 +92,10 @@ class Nodes:
         if not line or json.loads(line)["event"] != "ready":
             sys.exit(f"node {node} did not start\n{self.log(node).read_text()[-4000:]}")
 
+    def create(self, topic: str, partitions: int) -> None:
+        run([self.binary, "topic", "create", topic, "--partitions", str(partitions), "--bootstrap", self.bootstrap],
+            env={**os.environ, "HIGHWATER_CA": str(self.folder / "cluster" / "ca.pem")})
+
     def log(self, node: int) -> pathlib.Path:
         return self.folder / f"node-{node}.log"
 
@@ -111,6 +116,15 @@ class Nodes:
             process.wait()
 
 
+def epochs_log() -> logging.Logger:
+    """Prints why librdkafka begins a new epoch, after which it may send records twice."""
+    handler = logging.StreamHandler()
+    handler.addFilter(lambda line: "epoch bump" in line.getMessage() or "ERRSEQ" in line.getMessage())
+    log = logging.Logger("librdkafka")
+    log.addHandler(handler)
+    return log
+
+
 class Load(threading.Thread):
     """Sends the flights at a steady rate, as far as it may: each kill has its share of them."""
 
@@ -119,7 +133,7 @@ class Load(threading.Thread):
         from confluent_kafka import Producer
 
         self.producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 5,
-                                  "enable.idempotence": True, **RECONNECT, **QUIET})
+                                  "enable.idempotence": True, "debug": "eos", "logger": epochs_log(), **RECONNECT})
         self.rows, self.limit, self.errors, self.acknowledged = rows, 0, [], []
 
     def allow(self, share: int) -> None:
@@ -194,8 +208,7 @@ def check(binary: str, flights: Flights, folder: pathlib.Path, options: list[str
     nodes = Nodes(binary, folder, options)
     with contextlib.ExitStack() as stack:
         stack.callback(nodes.end)
-        run([binary, "topic", "create", TOPIC, "--partitions", str(PARTITIONS), "--bootstrap", nodes.bootstrap],
-            env={**os.environ, "HIGHWATER_CA": str(folder / "cluster" / "ca.pem")})
+        nodes.create(TOPIC, PARTITIONS)
         load = Load(nodes.bootstrap, flights.rows)
         load.daemon = True
         load.start()

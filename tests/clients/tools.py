@@ -20,10 +20,15 @@ def consume(bootstrap: str, topic: str, partitions: int) -> list[tuple[str, str]
                          "enable.auto.commit": False, "enable.partition.eof": True})
     consumer.assign([TopicPartition(topic, p, OFFSET_BEGINNING) for p in range(partitions)])
     found, ended, deadline = [], set(), time.monotonic() + 120
+    next_offsets = [0] * partitions
     while len(ended) < partitions:
         assert time.monotonic() < deadline, f"{len(found)} records, then silence"
         for message in consumer.consume(10_000, 1):
             if message.error() is None:
+                # Tells a consumer that repeats or skips from a log that does.
+                partition, offset = message.partition(), message.offset()
+                assert offset == next_offsets[partition], f"partition {partition}: offset {offset} for {next_offsets[partition]}"
+                next_offsets[partition] += 1
                 found.append((message.key().decode(), message.value().decode()))
             elif message.error().name() == "_PARTITION_EOF":
                 ended.add(message.partition())

@@ -152,6 +152,9 @@ impl Partition {
                 self.answer_duplicate(env.effects, origin, &original);
                 return Ok(Admitted::Answered);
             }
+            Err(error) if self.excuses(error) => {
+                return Err(OpError::Busy("an earlier batch may still be on its way"));
+            }
             // A leader that is deposed and does not know it lacks what the producer has written
             // since; its refusal would be final for many producers.
             Err(error) => {

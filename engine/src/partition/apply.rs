@@ -11,6 +11,7 @@ use super::admit::control_entry;
 use super::producers::Producers;
 use super::room::Refusals;
 use super::spare::Round;
+use super::succession::Succession;
 use super::waiting::ReadPoint;
 use super::{Effects, Env, GroupState, Partition};
 use crate::io::LeaderHint;
@@ -302,6 +303,7 @@ impl Partition {
         }
         self.restart_making_way();
         self.round = Round::default();
+        self.succession = Succession::at(self.positions.end_offset());
         self.refusals = Refusals::None;
         self.stalled_since = None;
         self.note_role(env.now.monotonic, role);

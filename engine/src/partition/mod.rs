@@ -22,6 +22,7 @@ mod room;
 mod send;
 mod spare;
 mod state;
+mod succession;
 mod waiting;
 mod watches;
 
@@ -55,6 +56,7 @@ use read::PendingRead;
 use room::Refusals;
 use send::SendQueue;
 use spare::Round;
+use succession::Succession;
 use waiting::{Queued, Waiting};
 
 /// Who asked for an operation, and what they call it.
@@ -135,6 +137,7 @@ pub(crate) struct Partition {
     raft: Raft,
     positions: Positions,
     producers: Producers,
+    succession: Succession,
     log_start_offset: Offset,
     /// Whether no committed entry here says so yet: see [`retention`].
     is_log_start_ahead: bool,
@@ -199,6 +202,7 @@ impl Partition {
             raft,
             positions: restored.positions,
             producers: restored.producers,
+            succession: Succession::default(),
             log_start_offset: restored.log_start_offset,
             is_log_start_ahead: false,
             waiting: Waiting::default(),

@@ -156,6 +156,11 @@ impl Producers {
         Ok(Verdict::Append)
     }
 
+    /// Where a producer's last batch begins, if it is known.
+    pub(super) fn last_offset_of(&self, id: i64) -> Option<Offset> {
+        self.appended.last_batch_of(id).map(|it| it.base_offset)
+    }
+
     /// A batch is appended at `index`.
     pub(crate) fn append(
         &mut self,

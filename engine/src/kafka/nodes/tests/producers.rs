@@ -43,6 +43,81 @@ fn what_is_behind_a_refused_batch_is_refused_alike_until_that_comes_again() {
     assert_eq!(code, ErrorCode::OutOfOrderSequenceNumber);
 }
 
+/// Three nodes, of which the one that has appended a producer's first batch is dead.
+struct Succession {
+    nodes: Nodes,
+    /// At the next leader, which has committed in its term.
+    client: Client,
+    producer: i64,
+}
+
+impl Succession {
+    fn new() -> Succession {
+        let mut nodes = Nodes::new(Shape {
+            nodes: 3,
+            shards: 1,
+            auto_create: true,
+        });
+        let leader_for = |nodes: &mut Nodes, node: u32| {
+            let client = nodes.connect(node, 0);
+            let answer = nodes.ask(client, &metadata(&["t"]), 12);
+            u32::try_from(answer.topics[0].partitions[0].leader_id.0).ok()
+        };
+        let first = leader_for(&mut nodes, 1).unwrap();
+        let client = nodes.connect(first, 0);
+        let producer = nodes.ask(client, &init_producer_id(), 4).producer_id.0;
+        let records = idempotent(nodes.wall_ms(), "0", producer, 0);
+        assert_eq!(nodes.produce(client, "t", 0, &records).base_offset, 0);
+        nodes.kill(NodeId(first));
+        nodes.run_for(Duration::from_secs(10));
+        let next = leader_for(&mut nodes, first % 3 + 1).unwrap();
+        Succession {
+            client: nodes.connect(next, 0),
+            nodes,
+            producer,
+        }
+    }
+
+    /// The answers to batches of one record each that are under way together.
+    fn send<const N: usize>(&mut self, sequences: [i32; N]) -> [ErrorCode; N] {
+        for sequence in sequences {
+            let time = self.nodes.wall_ms();
+            let records = idempotent(time, &sequence.to_string(), self.producer, sequence);
+            let request = produce("t", &[(0, records)]);
+            self.nodes.send(self.client, &request, 9);
+        }
+        sequences.map(|_| {
+            let answer = self.nodes.answer::<ProduceRequest<Bytes>>(self.client, 9);
+            answer.topics[0].partitions[0].error
+        })
+    }
+}
+
+/// As librdkafka sends them at times, while batch 1 comes back from the last leader.
+#[test]
+fn batches_that_have_overtaken_another_on_the_way_to_a_new_leader_may_come_again() {
+    let mut it = Succession::new();
+    assert_eq!(it.send([2, 3]), [ErrorCode::NotEnoughReplicas; 2]);
+    assert_eq!(it.send([1, 2, 3]), [ErrorCode::None; 3]);
+    let (read, _) = it.nodes.read(it.client, "t", 0, 0);
+    assert_eq!(read, ["0", "1", "2", "3"]);
+}
+
+#[test]
+fn a_gap_that_stays_is_told_the_second_time_on_any_connection() {
+    let mut it = Succession::new();
+    assert_eq!(it.send([2]), [ErrorCode::NotEnoughReplicas]);
+    it.client = it.nodes.connect(it.client.node.0, 0);
+    assert_eq!(it.send([2]), [ErrorCode::OutOfOrderSequenceNumber]);
+}
+
+#[test]
+fn a_gap_is_told_at_once_to_a_producer_that_has_written_to_this_leader() {
+    let mut it = Succession::new();
+    let expected = [ErrorCode::None, ErrorCode::OutOfOrderSequenceNumber];
+    assert_eq!(it.send([1, 3]), expected);
+}
+
 #[test]
 fn an_idempotent_producer_gets_an_id_and_is_known_again_after_a_restart() {
     let mut nodes = Nodes::single();

@@ -24,6 +24,7 @@ use highwater_record::{Buffer, LeaderEpoch, Offset};
 use super::errors::code_of_fetch;
 use super::handler::{Context, Handler, Named, Step};
 use super::lines::Line;
+use crate::counters::count;
 use crate::memory::{UNCHARGED_BYTES_MAX, left_for_clients};
 use crate::ops::{Fetch, Fetched, GroupId, Op, OpError, OpResult, Outcome, ReadFrom};
 
@@ -48,6 +49,9 @@ const HOLDING_LOOK: Duration = Duration::from_millis(100);
 
 /// So many polls before the end, a consumer likely still reads from the tail cache.
 const NEAR_POLLS_MAX: u64 = 16;
+
+/// What a record is taken to weigh where a poll has brought none, in bytes.
+const RECORD_BYTES_GUESS: u64 = 1 << 10;
 
 /// A Fetch request on its way.
 #[derive(Debug)]
@@ -260,8 +264,11 @@ impl FetchHandler {
         let is_cut_short = self.parts.iter().any(Part::is_cut_short);
         let is_starved = is_cut_short && self.bytes == 0;
         // Neither a burst nor a moment without memory puts a consumer behind that was known to keep up.
-        let keeps_up = !is_cut_short
-            || (*cx.line == Some(Line::AtTail) && (is_starved || self.is_near_tail()));
+        let keeps_up = match *cx.line {
+            _ if !is_cut_short => true,
+            None => self.ends_within(1),
+            Some(line) => line == Line::AtTail && (is_starved || self.ends_within(NEAR_POLLS_MAX)),
+        };
         *cx.line = Some(if keeps_up { Line::AtTail } else { Line::Behind });
         let failed = |part: &Part| matches!(part.state, State::Failed(_));
         // What it has is not kept waiting for more while others need the memory.
@@ -296,8 +303,9 @@ impl FetchHandler {
                 && unfilled.fold(self.bytes, usize::saturating_add) >= self.bytes_min)
     }
 
-    /// Whether a [few](NEAR_POLLS_MAX) more polls like this one would bring all there is.
-    fn is_near_tail(&self) -> bool {
+    /// Whether so many more polls like this one would bring all there is. Or a single one of the
+    /// [least share](RESPONSE_SHARE_MIN): want of memory may have kept this one far smaller.
+    fn ends_within(&self, polls: u64) -> bool {
         let (mut brought, mut left) = (0_u64, 0_u64);
         for part in &self.parts {
             if let State::Read(place, fetched) | State::Watched(place, fetched) = &part.state {
@@ -306,7 +314,9 @@ impl FetchHandler {
                 left = left.saturating_add(fetched.high_watermark.0.saturating_sub(next));
             }
         }
-        left / NEAR_POLLS_MAX <= brought
+        let record_bytes = count(self.bytes).checked_div(brought);
+        let left_bytes = left.saturating_mul(record_bytes.unwrap_or(RECORD_BYTES_GUESS));
+        left / polls <= brought || left_bytes <= count(RESPONSE_SHARE_MIN)
     }
 
     fn may_read_more(&self) -> bool {

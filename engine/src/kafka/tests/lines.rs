@@ -48,12 +48,15 @@ impl Bench {
 
 const BATCH: &[&[u8]] = &[b"batch"];
 
+/// More records than anybody has to go who is near the tail.
+const FAR: u64 = 1 << 30;
+
 /// These consumers are known to be behind.
 fn behind(consumers: Range<u64>) -> Bench {
     let mut bench = Bench::new(1);
     for number in consumers {
         bench.poll(number..number + 1);
-        bench.read(BATCH, 9);
+        bench.read(BATCH, FAR);
         bench.turn();
     }
     bench.responses();
@@ -123,25 +126,25 @@ fn those_behind_leave_the_last_of_the_memory_to_others() {
     let mut bench = behind(0..9);
     let held = (bench.budget).charge(left_for_clients(&bench.budget) - (8 << 20));
     bench.poll(0..10);
-    assert_eq!(bench.read(BATCH, 9), [0, 9]);
+    assert_eq!(bench.read(BATCH, FAR), [0, 9]);
     // A quarter of the last 32 MiB is left.
     let pause = Duration::from_millis(6);
     let due = bench.now.monotonic + pause;
     assert_eq!(bench.service.next_timeout(), Some(due));
     bench.pass(pause);
-    assert_eq!(bench.read(BATCH, 9), [1]);
+    assert_eq!(bench.read(BATCH, FAR), [1]);
     drop(held);
     bench.turn();
-    assert_eq!(bench.read(BATCH, 9), [2, 3]);
+    assert_eq!(bench.read(BATCH, FAR), [2, 3]);
 }
 
 #[test]
-fn to_find_no_memory_puts_a_newcomer_behind_but_not_who_kept_up() {
+fn to_find_no_memory_puts_a_newcomer_far_from_the_end_behind_but_not_who_kept_up() {
     let mut bench = behind(2..4);
     bench.poll(0..1);
     bench.read(BATCH, 0);
     bench.poll(0..2);
-    assert_eq!(bench.read(&[], 9), [0, 1]);
+    assert_eq!(bench.read(&[], FAR), [0, 1]);
     bench.pass(Duration::from_secs(1));
     bench.poll(2..4);
     bench.poll(0..2);
@@ -153,13 +156,40 @@ fn a_burst_puts_nobody_behind_but_a_long_way_to_go_does() {
     let mut bench = behind(2..4);
     bench.poll(0..2);
     bench.read(BATCH, 0);
-    for (consumer, more) in [(0, 10), (1, 100)] {
+    for (consumer, more) in [(0, 10), (1, FAR)] {
         bench.poll(consumer..consumer + 1);
         bench.read(BATCH, more);
     }
     bench.poll(2..4);
     bench.poll(0..2);
     assert_eq!(bench.read(BATCH, 0), [2, 3, 0]);
+}
+
+/// A turn in the line of those behind takes seconds where they are thousands.
+#[test]
+fn who_is_near_the_end_stays_at_the_tail_however_little_memory_lets_it_read() {
+    // Polls that bring so much, and leave so many records.
+    let is_at_tail_after = |polls: &[(&[&[u8]], u64)]| {
+        let mut bench = behind(2..4);
+        for &(spans, more) in polls {
+            bench.poll(0..1);
+            bench.read(spans, more);
+            bench.pass(Duration::from_secs(1));
+        }
+        bench.poll(2..4);
+        bench.poll(0..1);
+        bench.read(BATCH, 0).contains(&0)
+    };
+    let kibibyte: &[&[u8]] = &[&[0; 1 << 10]];
+    for spans in [kibibyte, &[]] {
+        assert!(is_at_tail_after(&[(spans, 1_000)]));
+        assert!(!is_at_tail_after(&[(spans, 2_000)]));
+    }
+    assert!(is_at_tail_after(&[(kibibyte, 0), (kibibyte, 1_000)]));
+    assert!(!is_at_tail_after(&[(kibibyte, 0), (kibibyte, 2_000)]));
+    let large: &[&[u8]] = &[&[0; 256 << 10]];
+    assert!(is_at_tail_after(&[(large, 0), (large, 16)]));
+    assert!(!is_at_tail_after(&[(large, 16)]), "it has not kept up");
 }
 
 #[test]

@@ -113,7 +113,10 @@ fn a_full_disk_refuses_to_write_and_serves_what_it_has() {
     // it learn by what finds room anyway.
     let line = [&[b'x'; 1_000][..], b"\n"].concat();
     for _ in 0..LINES_TO_LEARN {
-        produce(&cluster, &line);
+        // Each refusal takes the whole delivery timeout.
+        if !produce(&cluster, &line).status.success() {
+            break;
+        }
     }
     let many = line.repeat(400);
     let refused = wait_for("a produce to be refused", || {

@@ -69,7 +69,7 @@ found! {
     a_new_groups_directory_is_not_synced: log GroupsDirNotSynced Swarm 1,
     a_write_claims_itself: log WriteClaimsItself Swarm 186,
     files_are_unlinked_too_early: log UnlinkBeforeBegin Swarm 177,
-    a_file_is_begun_amid_zeros: log BegunAmidZeros Swarm 435,
+    a_file_is_begun_amid_zeros: log BegunAmidZeros Swarm 224,
     what_recovery_found_is_not_synced: log RecoveredNotSynced Swarm 14,
     a_failed_write_counts: log FailedWriteCounts Swarm 73,
     retired_files_go_newest_first: log RetiredNewestFirst Swarm 84,

@@ -10,7 +10,7 @@ metadata: each asks over and over for a topic of a thousand partitions, which is
 
 `highwater bench end-to-end` sends and reads 100 records a second meanwhile. The crowd is this script, with a connection
 over TCP for each client: it looks at no record, and yet is often the bound of the MB/s. Builds take turns; Kafka has its
-own afterwards. Servers and folders are gone when it ends, also by Ctrl-C.
+own afterwards. Retries are those of a whole run, with its warm-up. Servers and folders are gone when it ends, also by Ctrl-C.
 """
 
 import argparse
@@ -41,8 +41,8 @@ FILLS = {"tail": "--rate 100 --seconds 1",
          "metadata": "--rate 100 --seconds 1"}
 WIDE, WIDE_PARTITIONS = "wide", 1_000
 CROWDS = "tail:300 tail:2000 history:300 history:2000 small:300 metadata:1000"
-COLUMNS = [("MB/s", 0), ("% got nothing", 0), ("empty answers/s", 0), ("acknowledged p50 ms", 1), ("p99", 1),
-           ("read p50", 1), ("p99", 1)]
+COLUMNS = [("MB/s", 0), ("% got nothing", 0), ("empty answers/s", 0), ("told to retry", 0), ("acknowledged p50 ms", 1),
+           ("p99", 1), ("read p50", 1), ("p99", 1)]
 WARM_UP_S = 3
 WARM_UP_CROWD = 100
 # A node lets a thousand in from one address in a second.
@@ -52,6 +52,8 @@ PARTITION = struct.Struct(">hq16x")
 # Of a batch: base offset, length of the rest, last offset delta.
 BATCH = struct.Struct(">qi11xi")
 BATCH_PREFIX_BYTES = 12
+# What a busy node answers a fetch with. Clients ask again.
+OFFSET_NOT_AVAILABLE = 78
 
 
 class Consumer:
@@ -141,13 +143,15 @@ def measure(driver: KafkaDriver, kind: str, size: int, seconds: float) -> list[f
             consumer.offset = end if kind == "tail" else end * number // size
             ready.register(consumer.stream, selectors.EVENT_READ, consumer)
             consumer.ask()
-        empty, counted_from = 0, time.monotonic() + WARM_UP_S
+        empty, retries, counted_from = 0, 0, time.monotonic() + WARM_UP_S
         while not beside.done():
             for key, _ in ready.select(0.1):
                 consumer = key.data
                 if (taken := consumer.take(room)) is None:
                     continue
-                if consumer.error:
+                if consumer.error == OFFSET_NOT_AVAILABLE:
+                    retries += 1
+                elif consumer.error:
                     raise Failed(f"a fetch of {kind} has error {consumer.error}")
                 if 0 <= time.monotonic() - counted_from < seconds:
                     got[consumer] += taken
@@ -156,7 +160,7 @@ def measure(driver: KafkaDriver, kind: str, size: int, seconds: float) -> list[f
                     consumer.offset = 0
                 consumer.ask()
     said = last_line(beside.result())
-    return [sum(got.values()) / seconds / 1e6, 100 * list(got.values()).count(0) / size, empty / seconds,
+    return [sum(got.values()) / seconds / 1e6, 100 * list(got.values()).count(0) / size, empty / seconds, retries,
             *(said[what][which] / 1e3 for what in ("acknowledged", "read") for which in ("p50_us", "p99_us"))]
 
 

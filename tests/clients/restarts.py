@@ -4,7 +4,7 @@
     restarts.py --binary target/release/highwater --minutes 10
 
 A node that is back before a producer has learned of its successor refuses a batch just while the partition moves. That is
-when librdkafka's next batch can overtake it (docs/testing.md), in about one kill of a hundred on a busy machine: run several of
+when librdkafka's next batch can overtake it (docs/testing.md), in about one kill of two hundred on a busy machine: run several of
 these side by side. Ends with 1 if a producer has begun a new epoch, or a record is not there exactly once.
 """
 

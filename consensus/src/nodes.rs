@@ -11,6 +11,9 @@ use crate::types::NodeId;
 /// How many nodes lie in place; for more the heap is asked.
 pub(crate) const IN_PLACE: usize = 4;
 
+/// The same of values, which are of a member's peers and may be large: most groups have three members.
+const VALUES_IN_PLACE: usize = 2;
+
 /// A set of few nodes, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct NodeSet(SmallVec<[NodeId; IN_PLACE]>);
@@ -64,7 +67,7 @@ impl<const N: usize> From<[NodeId; N]> for NodeSet {
 
 /// A value for each of few nodes, in ascending order of these.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct PerNode<T>(SmallVec<[(NodeId, T); IN_PLACE]>);
+pub(crate) struct PerNode<T>(SmallVec<[(NodeId, T); VALUES_IN_PLACE]>);
 
 impl<T> PerNode<T> {
     pub(crate) fn new() -> PerNode<T> {
@@ -100,6 +103,10 @@ impl<T> PerNode<T> {
     /// All, in ascending order of their nodes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(NodeId, T)> {
         self.0.iter()
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.0.iter_mut().map(|(_, value)| value)
     }
 }
 

@@ -299,6 +299,11 @@ impl Progress {
         self.stalled_beats += 1;
         self.stalled_beats > STALLED_BEATS_MAX
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.in_flight.shrink_to_fit();
+    }
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::membership::Membership;
 use crate::message::{BeatException, BeatRow, Lane, Message};
 use crate::nodes::PerNode;
 use crate::output::{Output, RoleKind};
-use crate::progress::Mode;
+use crate::progress::{Mode, Progress};
 use crate::quarantine::Health;
 use crate::role::{Follower, Following, Role};
 use crate::tail::Tail;
@@ -437,6 +437,19 @@ impl Raft {
             self.send_acknowledgement();
         }
         self.outputs.pop_front()
+    }
+
+    /// Gives back memory that only a busy group has use for. May be called at any time, and puts nothing
+    /// out. A follower that later turns out to lack committed entries gets them by [`Output::CatchUp`].
+    pub fn shrink(&mut self) {
+        self.tail.shrink(self.settled());
+        self.writes.shrink();
+        self.outputs.shrink_to_fit();
+        if let Role::Leader(leader) = &mut self.role {
+            leader.uncommitted.shrink_to_fit();
+            leader.reads.shrink();
+            leader.progress.values_mut().for_each(Progress::shrink);
+        }
     }
 }
 

@@ -118,4 +118,9 @@ impl Reads {
         let confirmable = self.batches.into_iter().flat_map(|batch| batch.reads);
         confirmable.chain(self.unready)
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.batches.shrink_to_fit();
+    }
 }

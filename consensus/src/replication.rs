@@ -460,13 +460,18 @@ impl Raft {
     /// it can reach. To one that has been away its driver reads what it lacks, from memory if it is
     /// not much: see [`Output::CatchUp`].
     pub(crate) fn settle_tail(&mut self) {
+        self.tail.settle(self.settled());
+    }
+
+    /// The last entry that is committed and, as far as this member leads, with all that it can reach.
+    pub(crate) fn settled(&self) -> LogIndex {
         let mut settled = self.commit;
         if let Role::Leader(leader) = &self.role {
             let followers = leader.progress.iter().map(|(_, progress)| progress);
             let reached = followers.filter(|progress| progress.session.is_some());
             settled = reached.fold(settled, |settled, it| settled.min(it.verified));
         }
-        self.tail.settle(settled);
+        settled
     }
 
     pub(crate) fn must_send(&mut self) {

@@ -234,6 +234,12 @@ impl Tail {
         }
     }
 
+    /// The same, and not even those stay, nor any room for more.
+    pub(crate) fn shrink(&mut self, index: LogIndex) {
+        self.metas.retain(|meta| meta.id.index > index);
+        self.metas.shrink_to_fit();
+    }
+
     /// Whether the meta of `index`, and those of all later entries, are remembered.
     pub(crate) fn remembers(&self, index: LogIndex) -> bool {
         self.metas.front().is_some_and(|m| m.id.index <= index) && index <= self.last.index

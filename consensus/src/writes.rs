@@ -110,6 +110,11 @@ impl Writes {
             *claim = (*claim).min(last);
         }
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.pending.shrink_to_fit();
+    }
 }
 
 #[cfg(test)]

@@ -361,6 +361,21 @@ pub(crate) fn run(seed: u64) -> BTreeMap<&'static str, u64> {
 }
 
 #[test]
+fn members_may_shrink_at_any_time() {
+    for seed in 0..SEEDS / 4 {
+        let mut run = Run::new(seed);
+        for _ in 0..STEPS {
+            run.step();
+            if let Some(n) = run.any_running() {
+                run.cluster.raft_mut(n).shrink();
+            }
+        }
+        run.heal_and_check();
+        run.check_errors();
+    }
+}
+
+#[test]
 fn random_faults_break_no_rule_and_progress_resumes() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {

@@ -304,6 +304,28 @@ fn p46_an_append_below_the_followers_log_start_is_answered_by_what_it_has() {
     assert!(synced >= index(50), "have up to {synced}");
 }
 
+#[test]
+fn a_leader_that_shrinks_forgets_only_what_all_have_whom_it_reaches() {
+    for is_reached in [true, false] {
+        let mut cluster = Cluster::new(3);
+        cluster.elect(1);
+        match is_reached {
+            true => cluster.isolate(3),
+            false => cluster.crash(3),
+        }
+        cluster.propose_sized(1, &[100; 3]).unwrap();
+        cluster.settle();
+        cluster.raft_mut(NodeId(1)).shrink();
+        match is_reached {
+            true => cluster.heal(),
+            false => cluster.restart(3),
+        }
+        cluster.run_for(3_000);
+        assert_eq!(cluster.log(3), cluster.log(1));
+        assert_eq!(cluster.count("catch-up") == 0, is_reached);
+    }
+}
+
 pub(super) fn lagging() -> Cluster {
     let membership = Membership::of_voters((1..=3).map(NodeId));
     let small = |config: &mut highwater_consensus::Config| {

@@ -36,7 +36,7 @@ pub struct StoreConfig {
     /// Bytes of synced entries kept in memory, over all groups.
     pub tail_cache_bytes: usize,
     /// After how long without a read or a write a group's synced entries leave memory; `None`: only when
-    /// others need the room.
+    /// others need the room. After a sixtieth of that it is [idle](crate::Event::Idle).
     pub tail_cache_idle: Option<Duration>,
     /// From how many bytes on the disk takes a body from where it lies in memory, if it can. Smaller ones
     /// are copied, one behind the other: their ends and the zeros before them would be too much of them.

@@ -63,6 +63,12 @@ pub enum Event {
         /// Whose.
         group: GroupId,
     },
+    /// A group has been neither read nor written [for a while](crate::StoreConfig::tail_cache_idle), and keeps no
+    /// room for that any more. Its owner may do likewise.
+    Idle {
+        /// Which.
+        group: GroupId,
+    },
     /// Something on the disk is not as it was written.
     Alarm(Alarm),
     /// A hole is being filled, and these entries are missing. Other replicas have them: whoever
@@ -155,6 +161,8 @@ pub struct Counters {
     pub direct_bytes: u64,
     /// Reads of files that had to take turns, since writes were queueing.
     pub spaced_reads: u64,
+    /// How often the last block of a file was read back, for the first write of a group that was idle among many.
+    pub last_block_reads: u64,
     /// Files begun.
     pub files_begun: u64,
     /// How often a file was made longer, instead of being left for the next.

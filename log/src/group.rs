@@ -5,6 +5,7 @@ pub(crate) mod cache;
 mod cut;
 pub(crate) mod epochs;
 pub(crate) mod gathered;
+pub(crate) mod last_block;
 pub(crate) mod marks;
 pub(crate) mod next;
 pub(crate) mod segment;
@@ -29,6 +30,7 @@ use crate::storage::FileId;
 use crate::store::tail::Shared;
 use cache::EntryCache;
 use epochs::Epochs;
+use last_block::LastBlock;
 use marks::Marks;
 use segment::Segment;
 use stage::Staged;
@@ -57,7 +59,7 @@ pub(crate) struct Group {
     pub(crate) epochs: Epochs,
     pub(crate) marks: Marks,
     pub(crate) cache: EntryCache,
-    /// Whether the store will look if that is still used.
+    /// Whether the store will look if the group is still used.
     pub(crate) is_expiring: bool,
     /// Bytes of entries that are not synced.
     pub(crate) unsynced_bytes: usize,
@@ -142,8 +144,7 @@ pub(crate) struct Active {
     pub(crate) position: u64,
     /// Whether it is longer than it was made.
     pub(crate) has_grown: bool,
-    /// What was written of the block that the next frame begins in.
-    pub(crate) tail: Vec<u8>,
+    pub(crate) last_block: LastBlock,
     /// What its footer will say of what was written so far.
     pub(crate) sums: WrittenSums,
     /// How many writes have gone into it.
@@ -293,7 +294,36 @@ impl Group {
         self.staged.shrink_to_fit();
         self.segments.shrink_to_fit();
         if let Some(active) = &mut self.active {
-            active.tail.shrink_to_fit();
+            active.last_block.shrink();
+        }
+    }
+
+    /// Gives back the room of its small queues and lists, too, which is not worth it between two writes.
+    pub(crate) fn shrink(&mut self) {
+        self.cache.shrink();
+        self.writes.shrink();
+        self.marks.shrink();
+        self.epochs.shrink();
+        self.to_seal.shrink_to_fit();
+        self.hidden.shrink_to_fit();
+        self.retired.shrink_to_fit();
+        if self.spares.is_empty() {
+            self.spares = BTreeMap::new();
+        }
+        if let Some(last) = self.segments.last_mut() {
+            last.points.shrink();
+        }
+        if let Some(active) = &mut self.active {
+            active.sums.shrink();
+        }
+    }
+
+    /// Leaves the [last block](LastBlock) of its file to the disk, unless a write has it or needs it.
+    pub(crate) fn release_last_block(&mut self) {
+        if self.is_idle()
+            && let Some(active) = &mut self.active
+        {
+            active.last_block.release();
         }
     }
 

@@ -167,6 +167,11 @@ impl Points {
         let count = self.points.partition_point(holds);
         self.points[..count].last()
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.points.shrink_to_fit();
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod append;
 mod expiry;
 mod files;
 mod growth;
+mod last_block;
 mod lookup;
 mod open;
 mod pace;
@@ -38,6 +39,7 @@ use crate::prepare::{FileSource, Rate};
 use crate::recovery::build::RecoveredGroup;
 use crate::recovery::driver::Owner;
 use crate::storage::{Completion, FileId, Op, Output, Storage, StorageError, Token};
+use expiry::Expiring;
 use pace::{Spaced, WriteTimes};
 use readers::Readers;
 use reading::ReadJob;
@@ -103,8 +105,7 @@ pub struct Store<S> {
     damaged: BTreeMap<GroupId, Duration>,
     scrub: Scrub,
     tail: Tail,
-    /// Groups that may have entries there, by when to look if anybody still uses them.
-    expiring: BTreeSet<(Duration, GroupId)>,
+    expiring: Expiring,
     /// Counts reads, to find the file that was read least recently.
     read_clock: u64,
     /// No more sealed files than this are open or mapped.
@@ -219,6 +220,8 @@ enum Action {
     Prepare(GroupId, files::PrepareStep),
     /// The file that a group writes is made longer.
     Grow(GroupId),
+    /// The last block of the file that a group writes, or wrote when that was asked for.
+    LastBlock(GroupId, FileId),
     /// A piece of a group's next file is zeroed.
     Zero(GroupId),
     /// The sync of a directory, for [all that waited for it](SharedSync).
@@ -455,7 +458,7 @@ impl<S: Storage> Store<S> {
         self.wake_waiting();
         self.try_again();
         self.push_idle_positions();
-        self.expire_cached();
+        self.expire_unused();
         self.drive_repairs();
         self.drive_scrub();
         self.unlink_next();
@@ -499,7 +502,7 @@ impl<S: Storage> Store<S> {
         let refused = self.refused.iter().map(|&(at, _)| at).min();
         let (repair, read) = (self.repair_deadline(), self.read_deadline());
         let (scrub, unlink) = (self.scrub_deadline(), self.unlinks.deadline());
-        let (expiry, room) = (self.expiry_deadline(), self.room_deadline());
+        let (expiry, room) = (self.expiring.deadline(), self.room_deadline());
         let due = [
             idle, waiting, refused, repair, read, scrub, unlink, expiry, room,
         ];
@@ -615,6 +618,7 @@ impl<S: Storage> Store<S> {
             Action::Journal(copy) => self.journal_completed(copy, result),
             Action::Prepare(group, step) => self.prepare_completed(group, step, result),
             Action::Grow(group) => self.growth_completed(group, result),
+            Action::LastBlock(group, file) => self.last_block_completed(group, file, result),
             Action::Zero(group) => self.zero_completed(group, result),
             Action::SharedSync(path) => self.shared_sync_completed(path, result),
             Action::Unlink(group, step) => self.unlink_completed(group, step, result),

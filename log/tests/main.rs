@@ -11,6 +11,7 @@ mod crash_table;
 mod forgery;
 mod growth;
 mod inspect;
+mod last_block;
 mod next_write;
 mod quarantine;
 mod queue;

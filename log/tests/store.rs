@@ -240,6 +240,28 @@ fn a_group_leaves_the_cache_when_it_is_neither_read_nor_written() {
 }
 
 #[test]
+fn the_owner_hears_that_a_group_is_idle_after_writes_and_after_reads() {
+    let (mut node, _) = node_whose_cache_expires();
+    let is_told_after = |node: &mut Node, ms| {
+        node.now += Duration::from_millis(ms);
+        node.settle();
+        node.events
+            .drain(..)
+            .any(|it| matches!(it, Event::Idle { group: GROUP }))
+    };
+    for _ in 0..5 {
+        assert!(!is_told_after(&mut node, 700), "it is busy");
+        node.append_sized(GROUP, 1, 1_000);
+        node.settle();
+    }
+    assert!(is_told_after(&mut node, 1_000));
+    assert!(is_told_after(&mut node, 60_000));
+    assert!(!is_told_after(&mut node, 60_000), "it has expired");
+    node.read(GROUP, 1, 1).unwrap();
+    assert!(is_told_after(&mut node, 1_000));
+}
+
+#[test]
 fn what_is_not_synced_does_not_expire() {
     let (mut node, _) = node_whose_cache_expires();
     node.append_sized(GROUP, 1, 1_000);

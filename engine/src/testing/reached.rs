@@ -129,6 +129,7 @@ pub const REACHABLE: &[&str] = &[
     "a file is unlinked",
     "a file is recycled",
     "a file grows",
+    "a last block is read back",
     "a write waits for its turn",
     "a group waits for its next file",
     "a file is zeroed ahead",

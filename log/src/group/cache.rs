@@ -96,7 +96,7 @@ impl EntryCache {
     }
 
     /// Keeps no room for more entries.
-    pub(crate) fn shrink_to_fit(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         self.entries.shrink_to_fit();
     }
 

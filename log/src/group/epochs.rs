@@ -79,6 +79,11 @@ impl Epochs {
     pub(crate) fn as_slice(&self) -> &[Epoch] {
         &self.0
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.0.shrink_to_fit();
+    }
 }
 
 #[cfg(test)]

@@ -100,6 +100,11 @@ impl Marks {
     fn last_mut(&mut self) -> &mut Run {
         self.runs.last_mut().expect("there is at least one")
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.last_mut().marks.shrink_to_fit();
+    }
 }
 
 impl Run {

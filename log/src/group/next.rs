@@ -5,6 +5,7 @@ use std::time::Duration;
 use highwater_record::Buffer;
 
 use super::gathered::{Gathered, PIECES_OF_ENTRY, pieces};
+use super::last_block::LastBlock;
 use super::stage::{BeginPlan, Staged};
 use super::write::Write;
 use super::{Active, Group};
@@ -27,6 +28,8 @@ pub(crate) enum Need {
     Nothing,
     /// A file of at least this size, in bytes behind its identity.
     File(u64),
+    /// The [last block](LastBlock) of the file that is being written.
+    LastBlock,
     /// A write can be made.
     Write,
 }
@@ -45,7 +48,10 @@ impl Group {
             return Need::Nothing;
         }
         let Some(first_write) = self.bytes_of_first_write(now) else {
-            return Need::Write;
+            return match self.active.as_ref().map(|active| &active.last_block) {
+                Some(LastBlock::Held(_)) => Need::Write,
+                _ => Need::LastBlock,
+            };
         };
         match self.preparing.ready() {
             Some(next) if next.room() >= first_write && next.may_be_written() => Need::Write,
@@ -127,7 +133,7 @@ impl Group {
     fn must_leave(&self, active: &Active, now: Duration) -> bool {
         let aged = now.saturating_sub(active.begun_at) >= self.config.segment_age;
         // Only a file that is left can be repaired.
-        aged || self.has_hole_in(active.sequence)
+        aged || active.last_block.is_lost() || self.has_hole_in(active.sequence)
     }
 
     /// The length of the file that is being written if it grows by so many bytes, or as far as it may.
@@ -216,7 +222,11 @@ impl Group {
         let begins = self.bytes_of_first_write(now).is_some();
         let (head, mut bytes, room) = match (&self.active, self.preparing.ready()) {
             (_, Some(prepared)) if begins => (0, self.begin_bytes(), prepared.room()),
-            (Some(active), _) => (active.tail.len(), 0, active.len - active.position),
+            (Some(active), _) => (
+                active.last_block.bytes().len(),
+                0,
+                active.len - active.position,
+            ),
             (None, _) => return 0,
         };
         let mut copied = head + bytes;
@@ -322,7 +332,8 @@ impl Group {
         match self.segment_mut(active.sequence) {
             Some(segment) => {
                 segment.state = SegmentState::Closed;
-                segment.sums = Some(active.sums);
+                // Without them the seal reads the file, and finds what is wrong with it.
+                segment.sums = (!active.last_block.is_lost()).then(|| Box::new(active.sums));
             }
             None => self.to_close.push(active.file),
         }
@@ -368,7 +379,7 @@ impl Group {
             is_longer: prepared.end < identity.size,
             position: first_frame,
             has_grown: false,
-            tail: Vec::new(),
+            last_block: LastBlock::Held(Vec::new()),
             sums: WrittenSums::new(&identity),
             writes: 0,
             begun_at: now,
@@ -437,8 +448,7 @@ impl Group {
         segment.written_end = position;
         active.position = position;
         active.writes += u64::from(self.next.is_none());
-        active.tail.clear();
-        active.tail.extend_from_slice(&copied[at - at % align..at]);
+        active.last_block.replace(&copied[at - at % align..at]);
         let shared = in_place.iter().map(|(_, blocks)| Shared::of(blocks));
         let write = Write {
             sequence: active.sequence,

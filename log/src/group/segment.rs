@@ -66,7 +66,7 @@ pub(crate) struct Segment {
     /// Whether its owner was told that it is closed.
     pub(crate) announced: bool,
     /// What its footer is to say, if this life has written all of it and it waits for its seal.
-    pub(crate) sums: Option<WrittenSums>,
+    pub(crate) sums: Option<Box<WrittenSums>>,
 }
 
 impl Segment {

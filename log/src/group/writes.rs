@@ -63,6 +63,12 @@ impl Writes {
         }
         newly
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.unreported.shrink_to_fit();
+        self.journal.shrink_to_fit();
+    }
 }
 
 #[cfg(test)]

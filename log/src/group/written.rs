@@ -176,6 +176,11 @@ impl WrittenSums {
             data_end,
         })
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.ranges.shrink_to_fit();
+    }
 }
 
 /// The sums of a body's parts. It is not read for them as far as they follow from what was summed when

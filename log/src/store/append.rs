@@ -44,6 +44,7 @@ impl<S: Storage> Store<S> {
                 state.waits_since.get_or_insert(self.now);
                 self.prepare_file(group, room);
             }
+            Need::LastBlock => self.read_last_block(group),
             Need::Write => {
                 if let Some(since) = state.waits_since.take() {
                     self.counters.file_waits += 1;
@@ -109,8 +110,8 @@ impl<S: Storage> Store<S> {
             .expect("the caller looked it up");
         let gathered = state.gather(self.now, align, limit);
         let active = state.active.as_mut().expect("a file was begun");
-        let head = active.tail.len();
-        buffer.extend_from_slice(&active.tail);
+        buffer.extend_from_slice(active.last_block.bytes());
+        let head = buffer.len();
         let mut from = head;
         let mut in_place = Vec::new();
         for frame in &gathered.frames {
@@ -138,7 +139,7 @@ impl<S: Storage> Store<S> {
         None
     }
 
-    fn buffer_before_cache(&mut self, bytes: usize) -> Option<BufferMut> {
+    pub(super) fn buffer_before_cache(&mut self, bytes: usize) -> Option<BufferMut> {
         loop {
             match self.pool.get(bytes) {
                 Ok(buffer) => return Some(buffer),
@@ -196,11 +197,7 @@ impl<S: Storage> Store<S> {
             shared: done.shared,
         };
         self.tail.push(kept, state.read_at, now);
-        if let Some(idle) = self.config.tail_cache_idle
-            && !std::mem::replace(&mut state.is_expiring, true)
-        {
-            self.expiring.insert((now.saturating_add(idle), group));
-        }
+        self.expiring.watch(state, now);
         self.idle.push_back((now + self.config.idle_push, group));
         self.trim_tail();
         if done.begun {
@@ -272,6 +269,9 @@ impl<S: Storage> Store<S> {
     fn evict(&mut self, kept: Kept) {
         if let Some(state) = self.groups.get_mut(&kept.group) {
             state.cache.evict_through(kept.through.min(state.synced));
+            if state.cache.first().is_none() {
+                state.cache.shrink();
+            }
         }
     }
 }

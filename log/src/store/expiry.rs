@@ -1,44 +1,100 @@
-//! A group that nobody uses leaves the tail cache, even if no other needs the room: else a store would
-//! hold a full cache for as long as it lives, after one busy second.
+//! A group that nobody uses gives its memory back, even if no other needs it: else a store would hold
+//! a full cache for as long as it lives, after one busy second, and the queues of every group that was ever used.
 //!
-//! Reads and writes only note their time. A group is looked at when it would expire had there been none since
-//! the last look, so a busy one costs one look in each such span, and one that has expired none.
+//! That takes two steps. Soon it *shrinks*, and so does its owner: small pieces of the heap never go back to the
+//! system, so they have to be free before the next groups are busy. Much later it *expires*, and leaves the cache.
+//! One that is used in between does not shrink again before it would have expired.
+//!
+//! Reads and writes only note their time. A group is looked at when its next step would be due had there been none
+//! since the last look, and one that has expired not at all.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Store;
+use crate::event::Event;
+use crate::group::Group;
+use crate::ids::GroupId;
 use crate::storage::Storage;
 
 /// How many groups are looked at in one flush: thousands may have been written at once.
 const LOOKS_PER_FLUSH_MAX: usize = 256;
 
-impl<S: Storage> Store<S> {
-    pub(super) fn expiry_deadline(&self) -> Option<Duration> {
-        self.expiring.first().map(|&(at, _)| at)
+/// After what part of the time that it takes to expire a group shrinks: a second of a minute.
+const SHRINK_DIVISOR: u32 = 60;
+
+/// While a block for each group is no more than this part of the tail cache's size, all keep their
+/// [last one](crate::group::last_block): so little memory is not worth a read before a write.
+const LAST_BLOCKS_DIVISOR: usize = 16;
+
+/// Groups that have been used since they expired last.
+#[derive(Debug)]
+pub(super) struct Expiring {
+    /// [`StoreConfig::tail_cache_idle`](crate::StoreConfig::tail_cache_idle).
+    after: Option<Duration>,
+    /// When to look at which.
+    looks: BTreeSet<(Duration, GroupId)>,
+}
+
+impl Expiring {
+    pub(super) const fn new(after: Option<Duration>) -> Expiring {
+        Expiring {
+            after,
+            looks: BTreeSet::new(),
+        }
     }
 
+    /// A group is read or written.
+    pub(super) fn watch(&mut self, group: &mut Group, now: Duration) {
+        if let Some(after) = self.after
+            && !std::mem::replace(&mut group.is_expiring, true)
+        {
+            self.looks.insert((now + after / SHRINK_DIVISOR, group.id));
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.looks.first().map(|&(at, _)| at)
+    }
+}
+
+impl<S: Storage> Store<S> {
     /// The [tail](super::tail) goes on counting what has expired, until its turn to leave comes.
-    pub(super) fn expire_cached(&mut self) {
-        let Some(idle) = self.config.tail_cache_idle else {
+    pub(super) fn expire_unused(&mut self) {
+        let Some(after) = self.expiring.after else {
             return;
         };
         for _ in 0..LOOKS_PER_FLUSH_MAX {
-            if self.expiry_deadline().is_none_or(|at| at > self.now) {
+            if self.expiring.deadline().is_none_or(|at| at > self.now) {
                 return;
             }
-            let (_, group) = self.expiring.pop_first().expect("one is due");
-            let Some(state) = self.groups.get_mut(&group) else {
-                continue;
-            };
-            let used_at = state.idle_since.max(state.read_at.unwrap_or_default());
-            let due = used_at.saturating_add(idle);
-            if due > self.now {
-                self.expiring.insert((due, group));
-            } else {
-                state.is_expiring = false;
-                state.cache.evict_through(state.synced);
-                state.cache.shrink_to_fit();
+            let (_, group) = self.expiring.looks.pop_first().expect("one is due");
+            if let Some(next) = self.look_at_use(group, after) {
+                self.expiring.looks.insert((next, group));
             }
         }
+    }
+
+    /// Takes the steps that are due, and gives the time of the next.
+    fn look_at_use(&mut self, group: GroupId, after: Duration) -> Option<Duration> {
+        let are_many =
+            self.groups.len() > self.config.tail_cache_bytes / LAST_BLOCKS_DIVISOR / self.align;
+        let state = self.groups.get_mut(&group)?;
+        let used_at = state.idle_since.max(state.read_at.unwrap_or_default());
+        let shrinks_at = used_at + after / SHRINK_DIVISOR;
+        if self.now < shrinks_at {
+            return Some(shrinks_at);
+        }
+        let expires_at = used_at.saturating_add(after);
+        state.is_expiring = self.now < expires_at;
+        if !state.is_expiring {
+            state.cache.evict_through(state.synced);
+        }
+        if are_many {
+            state.release_last_block();
+        }
+        state.shrink();
+        self.events.push(Event::Idle { group });
+        state.is_expiring.then_some(expires_at)
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_record::BufferPool;
 use rustc_hash::FxHashMap;
 
+use super::expiry::Expiring;
 use super::pace::{Spaced, WriteTimes};
 use super::readers::Readers;
 use super::scrub::Scrub;
@@ -111,7 +112,7 @@ impl<S: Storage> Store<S> {
             pool,
             files: Box::new(RecycledFiles::new(config.recycle_bytes)),
             tail: Tail::new(config.tail_cache_bytes),
-            expiring: BTreeSet::new(),
+            expiring: Expiring::new(config.tail_cache_idle),
             config,
             groups,
             dirty,

@@ -140,6 +140,7 @@ impl<S: Storage> Store<S> {
         let state = state.ok_or(ReadError::UnknownGroup(group))?;
         check_range(state, from)?;
         state.read_at = Some(self.now);
+        self.expiring.watch(state, self.now);
         if let Some(entries) = state.cache.read(from, max_bytes) {
             let bytes: usize = entries.iter().map(|entry| entry.body.len()).sum();
             self.counters.cache_hits += 1;

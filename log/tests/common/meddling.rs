@@ -9,6 +9,8 @@ pub(crate) enum Fate {
     Done,
     /// As on a bad sector.
     Fails,
+    /// As on a real disk, whose reads go into the pool.
+    LacksMemory,
     /// It begins when all else is done, as on a thread that does not get its turn.
     Late,
 }
@@ -16,7 +18,7 @@ pub(crate) enum Fate {
 pub(crate) struct Meddling<F> {
     inner: MemoryStorage,
     fate: F,
-    failed: Vec<Token>,
+    failed: Vec<(Token, StorageError)>,
     late: Vec<(Token, Op)>,
     /// For how many polls nothing was submitted.
     quiet: usize,
@@ -43,7 +45,8 @@ impl<F: FnMut(&Op) -> Fate> Storage for Meddling<F> {
         self.quiet = 0;
         match (self.fate)(&op) {
             Fate::Done => self.inner.submit(token, op),
-            Fate::Fails => self.failed.push(token),
+            Fate::Fails => self.failed.push((token, bad_sector())),
+            Fate::LacksMemory => self.failed.push((token, no_memory())),
             Fate::Late => self.late.push((token, op)),
         }
     }
@@ -60,13 +63,9 @@ impl<F: FnMut(&Op) -> Fate> Storage for Meddling<F> {
     fn poll(&mut self, out: &mut Vec<Completion>) {
         self.quiet += 1;
         self.inner.poll(out);
-        out.extend(self.failed.drain(..).map(|token| Completion {
+        out.extend(self.failed.drain(..).map(|(token, error)| Completion {
             token,
-            result: Err(StorageError::Io {
-                path: "disk".to_owned(),
-                call: "any",
-                reason: "a bad sector".to_owned(),
-            }),
+            result: Err(error),
         }));
     }
 
@@ -80,5 +79,20 @@ impl<F: FnMut(&Op) -> Fate> Storage for Meddling<F> {
 
     fn counters(&self) -> Counters {
         self.inner.counters()
+    }
+}
+
+fn bad_sector() -> StorageError {
+    StorageError::Io {
+        path: "disk".to_owned(),
+        call: "any",
+        reason: "a bad sector".to_owned(),
+    }
+}
+
+fn no_memory() -> StorageError {
+    StorageError::Resources {
+        path: "disk".to_owned(),
+        reason: "no memory".to_owned(),
     }
 }

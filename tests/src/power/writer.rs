@@ -61,6 +61,7 @@ pub(super) fn live(life: &Life) -> anyhow::Result<()> {
     let config = StoreConfig {
         seed: rng.u64(..),
         tail_cache_bytes: rng.usize(0..200_000),
+        tail_cache_idle: life.seed.is_multiple_of(2).then_some(Duration::ZERO),
         in_place_bytes: rng.usize(0..20_000),
         map_sealed: rng.bool(),
         recycle_bytes: rng.u64(0..2_000_000),

@@ -277,6 +277,7 @@ impl World {
             reached.add("an election is lost", u64::from(lost));
             let log = report.log;
             reached.add("a file is begun", log.files_begun);
+            reached.add("a last block is read back", log.last_block_reads);
             reached.add("a file grows", log.files_grown);
             reached.add("a file is sealed", log.files_sealed);
             reached.add("a file is unlinked", log.files_unlinked);

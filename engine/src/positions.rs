@@ -330,6 +330,11 @@ impl Positions {
         let last = before.checked_sub(1).map(|at| self.ends[at].end_offset);
         Some(last.unwrap_or(self.high_watermark))
     }
+
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.ends.shrink_to_fit();
+    }
 }
 
 #[cfg(test)]

@@ -16,10 +16,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use highwater_record::{BatchHeader, Offset, sequence_after};
 
+mod pair;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use pair::{Packable, Pair};
 pub use snapshot::{PRODUCER_SNAPSHOT_VERSION, ProducerSnapshotError};
 
 /// How many batches of a producer are remembered. Kafka's number: a producer has at most this

@@ -404,6 +404,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
             } => self.with_partition(now, group, |partition, env| {
                 partition.handle_repaired(env, is_whole);
             }),
+            Event::Idle { group } => {
+                if let Some(partition) = self.partitions.get_mut(&group) {
+                    partition.shrink();
+                }
+            }
             Event::Alarm(alarm) => {
                 self.counters.alarms += 1;
                 if let Some(group) = alarm.group {

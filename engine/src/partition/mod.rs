@@ -331,6 +331,19 @@ impl Partition {
         }
     }
 
+    /// Gives back memory that only a busy replica has use for. Whatever waits goes on waiting.
+    pub(crate) fn shrink(&mut self) {
+        self.raft.shrink();
+        self.positions.shrink();
+        self.producers.shrink();
+        self.waiting.shrink();
+        self.queued.shrink_to_fit();
+        self.arriving.shrink_to_fit();
+        self.closed.shrink_to_fit();
+        shrink_map(&mut self.reads);
+        shrink_map(&mut self.senders);
+    }
+
     /// A message of a peer about this group.
     pub(crate) fn handle_section<S: Storage>(
         &mut self,
@@ -451,5 +464,12 @@ impl Partition {
     fn freeze(&mut self, reason: String) {
         tracing::error!(group = self.group.0, reason, "replica frozen");
         self.frozen = Some(reason);
+    }
+}
+
+/// A tree that has become empty keeps its last leaf, with room for eleven.
+fn shrink_map<K, V>(map: &mut BTreeMap<K, V>) {
+    if map.is_empty() {
+        *map = BTreeMap::new();
     }
 }

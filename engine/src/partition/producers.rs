@@ -11,7 +11,8 @@ use highwater_consensus::LogIndex;
 use highwater_record::{BatchHeader, Offset, shrink_if_sparse};
 
 use crate::producer_state::{
-    ProducerCount, ProducerError, ProducerFacts, ProducerSnapshotError, ProducerStates, Verdict,
+    Packable, Pair, ProducerCount, ProducerError, ProducerFacts, ProducerSnapshotError,
+    ProducerStates, Verdict,
 };
 
 /// A batch that is appended and not known to be committed.
@@ -39,11 +40,9 @@ impl Appended {
 /// Producers as of the last commit, and as of the last append.
 #[derive(Debug)]
 pub(crate) struct Producers {
-    /// The last entry that `committed` includes.
+    /// The last entry that the committed state includes.
     at: LogIndex,
-    committed: ProducerStates,
-    appended: ProducerStates,
-    count: ProducerCount,
+    states: Packable,
     tail: VecDeque<Appended>,
     /// What was told since the snapshot, while the log has holes.
     mending: Option<Box<Mending>>,
@@ -69,9 +68,7 @@ impl Producers {
     pub(crate) fn new(count: ProducerCount) -> Producers {
         Producers {
             at: LogIndex::ZERO,
-            committed: ProducerStates::new(count.clone()),
-            appended: ProducerStates::new(count.clone()),
-            count,
+            states: Packable::new(count),
             tail: VecDeque::new(),
             mending: None,
         }
@@ -95,17 +92,11 @@ impl Producers {
         snapshot: &[u8],
         count: ProducerCount,
     ) -> Result<Producers, ProducerSnapshotError> {
-        if snapshot.is_empty() {
-            return Ok(Producers {
-                at,
-                ..Producers::new(count)
-            });
-        }
+        let mut states = Packable::from(Pair::decode(snapshot, &count)?);
+        states.pack();
         Ok(Producers {
             at,
-            committed: ProducerStates::decode(snapshot, count.clone())?,
-            appended: ProducerStates::decode(snapshot, count.clone())?,
-            count,
+            states,
             tail: VecDeque::new(),
             mending: None,
         })
@@ -113,12 +104,13 @@ impl Producers {
 
     /// What the shard's count is of.
     pub(crate) fn counted(&mut self) -> [&mut ProducerStates; 2] {
-        [&mut self.committed, &mut self.appended]
+        let pair = self.states.open();
+        [&mut pair.committed, &mut pair.appended]
     }
 
     /// The shard's count, for a state that replaces this one.
     pub(super) fn count(&self) -> ProducerCount {
-        self.count.clone()
+        self.states.count().clone()
     }
 
     /// Whether a batch that seems new may be one that lies in a hole.
@@ -131,9 +123,10 @@ impl Producers {
     /// Kafka's clients send one batch for a partition in a request. Of several, the first
     /// decides whether they are a duplicate, and each must follow the one before it.
     pub(super) fn check<'a>(
-        &self,
+        &mut self,
         headers: impl Iterator<Item = &'a BatchHeader>,
     ) -> Result<Verdict, ProducerError> {
+        let appended = &self.states.open().appended;
         let mut last: Option<ProducerFacts> = None;
         for header in headers {
             let Some(facts) = ProducerFacts::of(header) else {
@@ -148,7 +141,7 @@ impl Producers {
                         expected,
                     });
                 }
-            } else if let duplicate @ Verdict::Duplicate(_) = self.appended.check(&facts)? {
+            } else if let duplicate @ Verdict::Duplicate(_) = appended.check(&facts)? {
                 return Ok(duplicate);
             }
             last = Some(facts);
@@ -157,8 +150,9 @@ impl Producers {
     }
 
     /// Where a producer's last batch begins, if it is known.
-    pub(super) fn last_offset_of(&self, id: i64) -> Option<Offset> {
-        self.appended.last_batch_of(id).map(|it| it.base_offset)
+    pub(super) fn last_offset_of(&mut self, id: i64) -> Option<Offset> {
+        let last = self.states.open().appended.last_batch_of(id);
+        last.map(|it| it.base_offset)
     }
 
     /// A batch is appended at `index`.
@@ -181,7 +175,7 @@ impl Producers {
             max_timestamp: header.max_timestamp(),
             append_time,
         };
-        batch.tell(&mut self.appended);
+        batch.tell(&mut self.states.open().appended);
         self.tail.push_back(batch);
         self.remember(batch);
     }
@@ -221,30 +215,26 @@ impl Producers {
         let Some(mending) = self.mending.take() else {
             return;
         };
-        let decode = || match mending.snapshot.is_empty() {
-            true => Ok(ProducerStates::new(self.count.clone())),
-            false => ProducerStates::decode(&mending.snapshot, self.count.clone()),
-        };
-        let (Ok(mut committed), Ok(mut appended)) = (decode(), decode()) else {
+        let Ok(mut pair) = Pair::decode(&mending.snapshot, self.states.count()) else {
             return;
         };
         self.tail.clear();
         for (&index, batch) in &mending.batches {
-            batch.tell(&mut appended);
+            batch.tell(&mut pair.appended);
             if index <= self.at {
-                batch.tell(&mut committed);
+                batch.tell(&mut pair.committed);
             } else {
                 self.tail.push_back(*batch);
             }
         }
-        (self.committed, self.appended) = (committed, appended);
+        self.states = pair.into();
     }
 
     /// Everything up to and with `index` is committed.
     pub(super) fn commit(&mut self, index: LogIndex) {
         while self.tail.front().is_some_and(|batch| batch.index <= index) {
             let batch = self.tail.pop_front().expect("there is a front");
-            batch.tell(&mut self.committed);
+            batch.tell(&mut self.states.open().committed);
         }
         shrink_if_sparse(&mut self.tail);
         self.at = self.at.max(index);
@@ -259,17 +249,24 @@ impl Producers {
             return;
         }
         self.tail.retain(|batch| batch.index < first);
-        let committed = self.committed.encode();
-        self.appended = ProducerStates::decode(&committed, self.count.clone())
+        let count = self.count();
+        let pair = self.states.open();
+        pair.appended = ProducerStates::decode(&pair.committed.encode(), count)
             .expect("a state reads what it has written");
         for batch in &self.tail {
-            batch.tell(&mut self.appended);
+            batch.tell(&mut pair.appended);
         }
     }
 
     /// The committed state as bytes, and the last entry that it includes.
     pub(super) fn snapshot(&self) -> (LogIndex, Vec<u8>) {
-        (self.at, self.committed.encode())
+        (self.at, self.states.snapshot())
+    }
+
+    /// Keeps no room for more.
+    pub(super) fn shrink(&mut self) {
+        self.tail.shrink_to_fit();
+        self.states.pack();
     }
 }
 
@@ -290,6 +287,42 @@ mod tests {
         BatchHeader::read(&builder.seal().unwrap()).unwrap()
     }
 
+    /// Two have written, and the first so many batches are committed.
+    fn shrunk(committed: u64) -> (Producers, ProducerCount) {
+        let count = ProducerCount::new(2);
+        let mut producers = Producers::new(count.clone());
+        producers.append(LogIndex(1), Offset(0), &first_batch_of(1), 0);
+        producers.append(LogIndex(2), Offset(1), &first_batch_of(2), 0);
+        producers.commit(LogIndex(committed));
+        let before = (producers.snapshot(), count.get());
+        producers.shrink();
+        assert_eq!((producers.snapshot(), count.get()), before);
+        (producers, count)
+    }
+
+    #[test]
+    fn a_retry_is_known_after_a_pause_whether_it_was_committed_or_not() {
+        for committed in 0..=2 {
+            let (mut producers, _) = shrunk(committed);
+            assert_eq!(
+                matches!(producers.states, Packable::Packed(_)),
+                committed == 2
+            );
+            let verdict = producers.check([first_batch_of(2)].iter());
+            assert!(matches!(verdict, Ok(Verdict::Duplicate(it)) if it.base_offset == Offset(1)));
+        }
+    }
+
+    #[test]
+    fn packed_producers_count_until_they_are_forgotten() {
+        let (mut producers, count) = shrunk(2);
+        count.make_room(producers.counted().into());
+        producers.shrink();
+        assert_eq!(count.get(), 2);
+        drop(producers);
+        assert_eq!(count.get(), 0);
+    }
+
     /// Any client may invent them.
     #[test]
     fn producers_are_bounded_as_of_the_last_commit_too() {
@@ -301,7 +334,6 @@ mod tests {
             producers.commit(LogIndex(index));
         }
         count.make_room(producers.counted().into());
-        assert_eq!(producers.committed.len(), 8);
-        assert_eq!(producers.appended.len(), 8);
+        assert_eq!(producers.counted().map(|it| it.len()), [8, 8]);
     }
 }

@@ -7,7 +7,7 @@ use highwater_consensus::{LogIndex, ReadId};
 use highwater_record::{Buffer, LeaderEpoch, Offset, shrink_if_sparse};
 
 use super::watches::Watches;
-use super::{Effects, Origin};
+use super::{Effects, Origin, shrink_map};
 use crate::ops::{Batch, Op, OpError, Outcome};
 use crate::producer_state::ProducerError;
 
@@ -214,6 +214,16 @@ impl Waiting {
         for origin in barriers.chain(held) {
             effects.done.push((origin, Err(error.clone())));
         }
+    }
+
+    /// Keeps no room for more.
+    pub(super) fn shrink(&mut self) {
+        self.uncommitted.shrink_to_fit();
+        self.held.shrink_to_fit();
+        self.offsets.shrink();
+        self.indexes.shrink();
+        shrink_map(&mut self.duplicates);
+        shrink_map(&mut self.barriers);
     }
 }
 

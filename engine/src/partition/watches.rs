@@ -49,4 +49,11 @@ impl<P: Copy + Ord> Watches<P> {
         let point = self.points.remove(&origin);
         point.is_some_and(|above| self.by_point.remove(&(above, origin)))
     }
+
+    /// Keeps no room for more.
+    pub(super) fn shrink(&mut self) {
+        if self.points.is_empty() {
+            (self.by_point, self.points) = Default::default();
+        }
+    }
 }

@@ -22,6 +22,7 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from highwater_site import HighwaterSite
 from peers import say
@@ -47,6 +48,7 @@ PATIENCE_S = 120
 def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--partitions", type=int, default=10_000, help="a multiple of 1,000, or 0 [10000]")
+    parser.add_argument("--at-once", action="store_true", help="write to all topics at the same time, not in turn")
     parser.add_argument("--gigabytes", type=int, default=20, help="of one partition, or 0 [20]")
     parser.add_argument("--binary", type=pathlib.Path, default=ROOT / "target/release/highwater")
     parser.add_argument("--dir", type=pathlib.Path, help="on the disk to use [the system's temporary folder]")
@@ -120,8 +122,8 @@ def many_partitions(options: argparse.Namespace) -> Iterator[str]:
         yield f"{options.partitions:,} partitions made: {time.monotonic() - begun:.1f} s"
         yield f"never written to: {idle(there, memory)}"
 
-        for topic in topics:
-            ask(there, "bench", "produce", "--topic", topic, *WAKING)
+        with ThreadPoolExecutor(len(topics) if options.at_once else 1) as writers:
+            list(writers.map(lambda topic: ask(there, "bench", "produce", "--topic", topic, *WAKING), topics))
         led = metric(there.metrics, "leaders")
         yield f"{led:,} led: {idle(there, memory)}"
         time.sleep(RELEASE_S - SETTLE_S - IDLE_S)

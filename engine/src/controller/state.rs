@@ -7,6 +7,7 @@ use highwater_consensus::{LogIndex, NodeId};
 use highwater_record::TopicName;
 
 use super::event::{Event, EventError, NodeRegistration, PartitionPlace, Record, TopicRecord};
+use super::placement::Loads;
 use crate::config::TopicConfigs;
 use crate::ops::{GroupId, GroupSpec};
 
@@ -132,6 +133,8 @@ pub struct Controller {
     pub(super) names: BTreeMap<TopicId, TopicName>,
     /// Of their partitions.
     pub(super) groups: BTreeMap<GroupId, (TopicName, u32)>,
+    /// What those put on each node. Counted anew, a new topic would cost as much as all before it.
+    pub(super) loads: Loads,
     /// How many groups were ever made, the controller's own not counted: the highest number of
     /// one.
     pub(super) groups_made: u64,
@@ -297,6 +300,9 @@ impl Controller {
     }
 
     pub(super) fn index_topic(&mut self, record: TopicRecord) {
+        for place in &record.partitions {
+            self.loads.add(&place.replicas);
+        }
         self.names.insert(record.id, record.name.clone());
         self.topics.insert(record.name.clone(), Topic { record });
     }
@@ -306,6 +312,7 @@ impl Controller {
         let topic = self.topics.remove(&name).expect("names are of topics");
         for place in topic.partitions() {
             self.groups.remove(&place.group);
+            self.loads.remove(&place.replicas);
         }
         Ok(topic)
     }

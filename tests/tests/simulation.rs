@@ -107,6 +107,17 @@ fn seeds_that_have_shown_a_bug_are_clean() {
     }
 }
 
+/// Frames are lost so often that twelve shards repeat their questions faster than group 0 commits.
+#[test]
+fn a_slow_controller_is_not_buried_under_repeated_questions() {
+    let report = check(&swarm(68_000_454));
+    assert!(
+        matches!(Work::of(&report), Work::Enough),
+        "{}",
+        report.acked
+    );
+}
+
 /// Beyond what can be survived the cluster may stop, but what it says must be true.
 #[test]
 fn who_has_lost_too_much_refuses_and_does_not_lie() {

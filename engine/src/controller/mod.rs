@@ -12,6 +12,7 @@
 //! on who leads, or on who believes to.
 
 mod decide;
+mod draft;
 mod event;
 mod placement;
 mod replay;
@@ -25,6 +26,7 @@ pub use decide::{
     NewTopic, OwnedConfigChange, PARTITIONS_MAX, PARTITIONS_PER_COMMAND_MAX,
     PRODUCER_IDS_PER_BLOCK, Refusal, RefusalReason, TOPICS_MAX, TopicRef,
 };
+pub(crate) use draft::Draft;
 pub use event::{
     Event, EventError, HOST_BYTES_MAX, LISTENERS_MAX, Listener, NodeRegistration, PartitionPlace,
     RECORD_BYTES_MAX, RECORD_VERSION, Record, TopicRecord,

@@ -104,7 +104,11 @@ impl Controller {
         }
     }
 
-    fn restore_topic(&mut self, topic: TopicRecord) -> Result<(), ControllerSnapshotError> {
+    /// Takes a topic in whose groups were made before.
+    pub(super) fn restore_topic(
+        &mut self,
+        topic: TopicRecord,
+    ) -> Result<(), ControllerSnapshotError> {
         let wrong = ControllerSnapshotError::Contradiction;
         if self.topics.contains_key(&topic.name) || self.names.contains_key(&topic.id) {
             return Err(wrong("a topic twice"));

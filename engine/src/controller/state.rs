@@ -257,7 +257,10 @@ impl Controller {
                 Ok(Change::Node(id))
             }
             Event::TopicCreated(record) => self.create(record),
-            Event::TopicDeleted { id } => self.delete(id).map(Change::TopicDeleted),
+            Event::TopicDeleted { id } => {
+                let topic = self.delete(id).ok_or("deletion of no topic")?;
+                Ok(Change::TopicDeleted(topic))
+            }
             Event::ConfigsChanged { id, configs } => {
                 let name = self.names.get(&id).ok_or("configs of no topic")?;
                 let topic = self.topics.get_mut(name).expect("names are of topics");
@@ -307,13 +310,13 @@ impl Controller {
         self.topics.insert(record.name.clone(), Topic { record });
     }
 
-    fn delete(&mut self, id: TopicId) -> Result<Topic, &'static str> {
-        let name = self.names.remove(&id).ok_or("deletion of no topic")?;
+    pub(super) fn delete(&mut self, id: TopicId) -> Option<Topic> {
+        let name = self.names.remove(&id)?;
         let topic = self.topics.remove(&name).expect("names are of topics");
         for place in topic.partitions() {
             self.groups.remove(&place.group);
             self.loads.remove(&place.replicas);
         }
-        Ok(topic)
+        Some(topic)
     }
 }

@@ -32,6 +32,14 @@ impl Cluster {
         self.state.decide(command, &self.defaults, random)
     }
 
+    /// Decides as many as there is room for in one record.
+    fn draft(&mut self, commands: &[Command]) -> (Vec<Answer>, Option<Record>) {
+        let random = self.random.as_mut().expect("nodes have registered");
+        let mut draft = Draft::new(&mut self.state);
+        let decide = |command| draft.decide(command, &self.defaults, random);
+        (commands.iter().map_while(decide).collect(), draft.finish())
+    }
+
     /// The node that decides is started again, and its chance is what it was.
     fn repeat_chance(&mut self) {
         self.random = None;
@@ -541,31 +549,94 @@ fn what_contradicts_the_state_stops_the_node() {
     ));
 }
 
-#[derive(Debug, Clone)]
-enum Step {
-    Create(u8, i32),
-    Delete(u8),
-    Alter(u8, u32),
-    Ids,
-    Register(u8),
-    Snapshot,
+fn creation(name: &str, partitions: i32) -> Command {
+    Command::CreateTopics {
+        topics: vec![topic(name, partitions, -1)],
+        validate_only: false,
+    }
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn deletion(name: &str) -> Command {
+    let topics = vec![TopicRef::Name(name.to_owned())];
+    Command::DeleteTopics { topics }
+}
+
+fn alteration(name: &str, value: u32) -> Command {
+    let change = OwnedConfigChange::Set(value.to_string());
+    let topics = vec![ConfigChanges {
+        topic: name.to_owned(),
+        changes: vec![("segment.ms".to_owned(), change)],
+    }];
+    Command::AlterConfigs {
+        topics,
+        validate_only: false,
+    }
+}
+
+#[test]
+fn a_draft_touches_no_more_partitions_than_a_command_may_make() {
+    let mut cluster = Cluster::of(3);
+    cluster.run(&creation("a", 600));
+    cluster.run(&creation("b", 600));
+    for second in [creation("d", 600), deletion("a"), alteration("a", 1)] {
+        for (partitions, taken) in [(400, 2), (401, 1)] {
+            let (answers, record) = cluster.draft(&[creation("c", partitions), second.clone()]);
+            assert_eq!([answers.len(), record.unwrap().events.len()], [taken; 2]);
+        }
+    }
+    let topics = ["a", "b"].map(|it| TopicRef::Name(it.to_owned())).into();
+    let (answers, _) = cluster.draft(&[Command::DeleteTopics { topics }]);
+    assert_eq!(answers.len(), 1, "one alone is never too much");
+}
+
+#[test]
+fn the_bytes_of_a_draft_are_bounded() {
+    let commands = Vec::from_iter((0..1_000).map(|it| creation(&format!("{it:0249}"), 1)));
+    let (_, record) = Cluster::of(3).draft(&commands);
+    let bytes = record.unwrap().encode().len();
+    assert!((100 << 10..=128 << 10).contains(&bytes), "{bytes}");
+}
+
+fn command() -> impl Strategy<Value = Command> {
+    let name = "t[0-5]";
+    let register = |(node, boot)| {
+        Command::Register(NodeRegistration {
+            boot,
+            ..registration(node)
+        })
+    };
     prop_oneof![
-        (0..6_u8, 1..5_i32).prop_map(|(name, partitions)| Step::Create(name, partitions)),
-        (0..6_u8).prop_map(Step::Delete),
-        (0..6_u8, 1..3_u32).prop_map(|(name, value)| Step::Alter(name, value)),
-        Just(Step::Ids),
-        (1..5_u8).prop_map(Step::Register),
-        Just(Step::Snapshot),
+        (name, 1..5_i32).prop_map(|(name, partitions)| creation(&name, partitions)),
+        name.prop_map(|name| deletion(&name)),
+        (name, 1..3_u32).prop_map(|(name, value)| alteration(&name, value)),
+        Just(Command::ProducerIds { node: NodeId(1) }),
+        (1..5_u32, 1..4_u64).prop_map(register),
     ]
 }
 
 proptest! {
     #[test]
+    fn a_draft_leaves_no_trace_and_its_record_does_what_its_commands_do_one_by_one(
+        batches in prop::collection::vec(prop::collection::vec(command(), 0..20), 0..6),
+    ) {
+        let (mut together, mut apart) = (Cluster::of(3), Cluster::of(3));
+        for commands in batches {
+            let before = together.state.clone();
+            let (answers, record) = together.draft(&commands);
+            prop_assert_eq!(&together.state, &before);
+            prop_assert_eq!(answers, Vec::from_iter(commands.iter().map(|it| apart.run(it))));
+            if let Some(record) = record {
+                together.commit(&record);
+            }
+            let Controller { applied, last_record, .. } = together.state;
+            let expected = Controller { applied, last_record, ..apart.state.clone() };
+            prop_assert_eq!(&together.state, &expected);
+        }
+    }
+
+    #[test]
     fn a_snapshot_and_the_records_behind_it_are_the_state(
-        steps in prop::collection::vec(step(), 0..60),
+        steps in prop::collection::vec(prop::option::weighted(0.85, command()), 0..60),
     ) {
         let mut cluster = Cluster::of(1);
         let mut kept = (cluster.state.encode(), cluster.log.len());
@@ -573,23 +644,8 @@ proptest! {
         for step in steps {
             let groups_before: BTreeSet<GroupId> = cluster.state.groups().collect();
             match step {
-                Step::Create(name, partitions) => {
-                    let _ = cluster.create_one(topic(&format!("t{name}"), partitions, -1));
-                }
-                Step::Delete(name) => drop(cluster.delete(&format!("t{name}"))),
-                Step::Alter(name, value) => {
-                    let topics = vec![ConfigChanges {
-                        topic: format!("t{name}"),
-                        changes: vec![(
-                            "segment.ms".to_owned(),
-                            OwnedConfigChange::Set(value.to_string()),
-                        )],
-                    }];
-                    cluster.run(&Command::AlterConfigs { topics, validate_only: false });
-                }
-                Step::Ids => drop(cluster.run(&Command::ProducerIds { node: NodeId(1) })),
-                Step::Register(node) => drop(cluster.registered(registration(node.into()))),
-                Step::Snapshot => kept = (cluster.state.encode(), cluster.log.len()),
+                Some(command) => drop(cluster.run(&command)),
+                None => kept = (cluster.state.encode(), cluster.log.len()),
             }
             for group in cluster.state.groups() {
                 prop_assert!(group < cluster.state.next_group());

@@ -399,7 +399,7 @@ impl Desk {
                 self.handle_ask_output(now, output);
             }
             self.lead
-                .step(now.monotonic, &self.view.state, &self.follower, ops);
+                .step(now.monotonic, &mut self.view.state, &self.follower, ops);
             while let Some((origin, outcome)) = self.lead.poll_answer() {
                 idle = false;
                 match origin {

@@ -1,5 +1,6 @@
-//! Deciding, where the controller's leader is: one command after the other is held against the
-//! state, proposed, and answered once its record is applied here.
+//! Deciding, where the controller's leader is: commands are held against the state in their order,
+//! proposed, and answered once their record is applied here. One record is under way at a time, and
+//! what comes meanwhile shares the next.
 //!
 //! Nothing here asks whether this node leads. Group 0 does: it refuses a proposal elsewhere, and
 //! a record that was decided upon an old state is void.
@@ -14,12 +15,15 @@ use super::super::admin::AdminRequest;
 use super::message::{Outcome, What};
 use super::{AskId, Follower};
 use crate::codec::Put;
-use crate::controller::{Answer, ClusterDefaults, Command, Controller};
+use crate::controller::{Answer, ClusterDefaults, Command, Controller, Draft};
 use crate::ops::{self, CONTROLLER, Op, OpError, OpId, OpQueue, OpResult};
 use crate::service::ServiceAddress;
 
 /// How many commands wait at most; further ones are told to come back.
 const WAITING_MAX: usize = 256;
+
+/// How many commands share a record at most: they are decided in one turn, and answered in one.
+const BATCH_MAX: usize = 256;
 
 /// How often a command is decided again because another was faster.
 const DECISIONS_MAX: u32 = 16;
@@ -45,6 +49,8 @@ pub(in crate::kafka::cluster) enum Origin {
 struct Task {
     origin: Origin,
     asked_at: Duration,
+    /// How often it was decided in vain.
+    decisions: u32,
     what: Work,
 }
 
@@ -63,11 +69,11 @@ impl Work {
     }
 }
 
+/// The record under way.
 #[derive(Debug)]
 struct Active {
-    task: Task,
-    answer: Answer,
-    decisions: u32,
+    /// With what they are told if it holds.
+    tasks: Vec<(Task, Answer)>,
     phase: Phase,
 }
 
@@ -77,7 +83,7 @@ enum Phase {
     Applying(LogIndex),
 }
 
-/// The commands that wait here, and the one that is being carried out.
+/// The commands that wait here, and those that are being carried out.
 #[derive(Debug)]
 pub(in crate::kafka::cluster) struct Lead {
     defaults: ClusterDefaults,
@@ -106,7 +112,7 @@ impl Lead {
         from: NodeId,
         what: What,
     ) {
-        if self.waiting.len() == WAITING_MAX {
+        if self.waiting.len() >= WAITING_MAX {
             self.answers.push_back((origin, Outcome::Busy));
             return;
         }
@@ -132,6 +138,7 @@ impl Lead {
         self.waiting.push_back(Task {
             origin,
             asked_at: now,
+            decisions: 0,
             what,
         });
     }
@@ -164,35 +171,36 @@ impl Lead {
                     .push_back((task.origin, Outcome::NotController));
             }
         }
-        self.answers.push_back((active.task.origin, outcome));
+        self.tell_all(&active, &outcome);
     }
 
     /// Goes on as far as possible: after commands came, an answer came, or the state advanced.
+    /// The state is left as it is.
     pub(in crate::kafka::cluster) fn step(
         &mut self,
         now: Duration,
-        state: &Controller,
+        state: &mut Controller,
         follower: &Follower,
         ops: &mut OpQueue,
     ) {
-        loop {
-            if let Some(active) = self.active.take() {
-                let Phase::Applying(index) = active.phase else {
-                    self.active = Some(active);
-                    return;
-                };
-                if state.applied() < index {
-                    self.active = Some(active);
-                    return;
+        if let Some(Phase::Applying(index)) = self.active.as_ref().map(|it| it.phase)
+            && let Some(active) = self.active.take_if(|_| index <= state.applied())
+        {
+            let is_last = state.last_record() == index;
+            match follower.outcome_of(index).or(is_last.then_some(true)) {
+                Some(true) => {
+                    for (task, answer) in &active.tasks {
+                        self.answer(task, answer, index);
+                    }
                 }
-                self.applied(active, index, state, follower, ops);
-            } else if let Some(task) = self.next_task(now, state) {
-                if now.saturating_sub(task.asked_at) < WAITING_TIME_MAX {
-                    self.decide(task, 1, state, ops);
-                }
-            } else {
-                return;
+                Some(false) => self.put_back(active),
+                // Another record followed within the same read, or a restored state holds it: what
+                // came of it is not known any more.
+                None => self.tell_all(&active, &Outcome::Unknown),
             }
+        }
+        if self.active.is_none() {
+            self.propose(now, state, ops);
         }
     }
 
@@ -217,48 +225,51 @@ impl Lead {
         self.answers.pop_front()
     }
 
-    fn decide(&mut self, task: Task, decisions: u32, state: &Controller, ops: &mut OpQueue) {
-        let command = match &task.what {
-            Work::Admin(request) => &request.command(),
-            Work::Other(command) => command,
-        };
-        let decision = state.decide(command, &self.defaults, &mut self.random);
-        let Some(record) = decision.record else {
-            self.answer(&task, &decision.answer, state.applied());
-            return;
-        };
-        let body = Buffer::from(record.encode());
-        let proposed = ops.submit(CONTROLLER, Op::Propose { body });
-        self.active = Some(Active {
-            task,
-            answer: decision.answer,
-            decisions,
-            phase: Phase::Proposing(proposed),
-        });
+    fn propose(&mut self, now: Duration, state: &mut Controller, ops: &mut OpQueue) {
+        let mut draft = Draft::new(state);
+        let mut tasks = Vec::new();
+        while tasks.len() < BATCH_MAX
+            && let Some(task) = self.next_task(now, draft.state())
+        {
+            if now.saturating_sub(task.asked_at) >= WAITING_TIME_MAX {
+                continue;
+            }
+            let command = match &task.what {
+                Work::Admin(request) => &request.command(),
+                Work::Other(command) => command,
+            };
+            let Some(answer) = draft.decide(command, &self.defaults, &mut self.random) else {
+                self.waiting.push_front(task);
+                break;
+            };
+            if draft.is_empty() {
+                self.answer(&task, &answer, draft.state().applied());
+            } else {
+                tasks.push((task, answer));
+            }
+        }
+        if let Some(record) = draft.finish() {
+            let body = Buffer::from(record.encode());
+            let phase = Phase::Proposing(ops.submit(CONTROLLER, Op::Propose { body }));
+            self.active = Some(Active { tasks, phase });
+        }
     }
 
-    fn applied(
-        &mut self,
-        active: Active,
-        index: LogIndex,
-        state: &Controller,
-        follower: &Follower,
-        ops: &mut OpQueue,
-    ) {
-        match follower.outcome_of(index) {
-            Some(true) => self.answer(&active.task, &active.answer, index),
-            Some(false) if active.decisions < DECISIONS_MAX => {
-                self.decide(active.task, active.decisions + 1, state, ops);
+    /// The commands of a void record are the next to be decided.
+    fn put_back(&mut self, active: Active) {
+        for (mut task, _) in active.tasks.into_iter().rev() {
+            task.decisions += 1;
+            if task.decisions < DECISIONS_MAX {
+                self.waiting.push_front(task);
+            } else {
+                self.answers.push_back((task.origin, Outcome::Busy));
             }
-            Some(false) => self.answers.push_back((active.task.origin, Outcome::Busy)),
-            // Another record followed within the same read, or a restored state holds it: what
-            // came of it is not known any more.
-            None if state.last_record() == index => {
-                self.answer(&active.task, &active.answer, index);
-            }
-            None => self
-                .answers
-                .push_back((active.task.origin, Outcome::Unknown)),
+        }
+    }
+
+    fn tell_all(&mut self, active: &Active, outcome: &Outcome) {
+        for (task, _) in &active.tasks {
+            self.answers.push_back((task.origin, outcome.clone()));
         }
     }
 
@@ -322,6 +333,16 @@ mod tests {
             rig
         }
 
+        /// Three nodes have registered, and the record of question 0 is under way.
+        fn busy() -> Rig {
+            let mut rig = Rig::new();
+            for node in 1..=3 {
+                rig.register(NodeId(node));
+            }
+            rig.ask(0);
+            rig
+        }
+
         fn ask(&mut self, id: u64) {
             let origin = Origin::Local(AskId(id));
             self.lead
@@ -330,10 +351,10 @@ mod tests {
         }
 
         /// Asks for a topic whose replicas are as many as the cluster says.
-        fn ask_for_topic(&mut self, id: u64) {
+        fn ask_for_topic(&mut self, id: u64, name: &str, partitions: i32) {
             let topic = CreatableTopic::default()
-                .with_name(StrBytes::from_static_str("a").into())
-                .with_num_partitions(1)
+                .with_name(StrBytes::from_string(name.to_owned()).into())
+                .with_num_partitions(partitions)
                 .with_replication_factor(-1);
             let request = CreateTopicsRequest::default().with_topics(vec![topic]);
             let header = RequestHeader {
@@ -373,8 +394,12 @@ mod tests {
         }
 
         fn step(&mut self) {
-            self.lead
-                .step(NOW.monotonic, &self.state, &self.follower, &mut self.ops);
+            self.lead.step(
+                NOW.monotonic,
+                &mut self.state,
+                &self.follower,
+                &mut self.ops,
+            );
         }
 
         /// The proposal under way.
@@ -414,6 +439,23 @@ mod tests {
         fn proposed(&mut self, index: LogIndex) {
             self.lead.handle_done(Ok(OpOutcome::Proposed { index }));
             self.step();
+        }
+
+        /// Commits what is proposed; who is answered then.
+        fn carry_out(&mut self) -> Vec<u64> {
+            let body = self.proposal().expect("a proposal");
+            let index = self.commit(body);
+            self.proposed(index);
+            self.answered()
+        }
+
+        fn answered(&mut self) -> Vec<u64> {
+            let id = |(origin, _)| match origin {
+                Origin::Local(AskId(id)) | Origin::Remote(_, id) => id,
+            };
+            std::iter::from_fn(|| self.lead.poll_answer())
+                .map(id)
+                .collect()
         }
 
         fn first_id(&mut self, id: u64) -> i64 {
@@ -465,24 +507,69 @@ mod tests {
     }
 
     #[test]
+    fn what_comes_meanwhile_shares_a_record_as_far_as_there_is_room() {
+        let mut rig = Rig::busy();
+        rig.ask(1);
+        rig.ask_for_topic(2, "a", 600);
+        rig.ask_for_topic(3, "b", 600);
+        rig.ask(4);
+        for expected in [&[0][..], &[1, 2], &[3, 4]] {
+            assert_eq!(rig.carry_out(), expected);
+        }
+    }
+
+    #[test]
+    fn a_refusal_waits_for_the_record_that_is_its_reason_and_shares_its_fate() {
+        let mut rig = Rig::busy();
+        rig.ask_for_topic(1, "a", 1);
+        rig.ask_for_topic(2, "a", 1);
+        assert_eq!(rig.carry_out(), [0]);
+        rig.lead.handle_done(Err(OpError::Indefinite));
+        for _ in 0..2 {
+            assert_eq!(rig.lead.poll_answer().unwrap().1, Outcome::Unknown);
+        }
+        assert!(rig.state.topic("a").is_none());
+    }
+
+    #[test]
+    fn the_commands_of_a_void_record_keep_their_places_but_not_for_ever() {
+        for voids in [1, DECISIONS_MAX - 1, DECISIONS_MAX] {
+            let mut rig = Rig::busy();
+            rig.ask(1);
+            rig.ask(2);
+            rig.carry_out();
+            rig.ask(3);
+            for _ in 0..voids {
+                let body = rig.proposal().unwrap();
+                // Another leader has decided the same.
+                rig.commit(body.clone());
+                let index = rig.commit(body);
+                rig.proposed(index);
+            }
+            let given_up = if voids == DECISIONS_MAX { 2 } else { 0 };
+            assert_eq!(rig.answered().len(), given_up);
+            assert_eq!(rig.carry_out(), [1, 2, 3][given_up..]);
+        }
+    }
+
+    #[test]
     fn a_topic_waits_for_the_nodes_that_its_replicas_need() {
         let mut rig = Rig::new();
-        rig.ask_for_topic(1);
+        rig.ask_for_topic(1, "a", 1);
         assert!(rig.proposal().is_none(), "no node has registered");
         for node in 1..=3 {
             rig.register(NodeId(node));
         }
-        let body = rig.proposal().expect("now there are three");
-        let index = rig.commit(body);
-        rig.proposed(index);
+        assert_eq!(rig.answered(), [1], "by the record of the third");
         let topic = rig.state.topic("a").expect("it is created");
         assert_eq!(topic.replication(), 3);
         // And what does not come is not waited for.
         let mut rig = Rig::new();
-        rig.ask_for_topic(1);
+        rig.ask_for_topic(1, "a", 1);
         rig.register(NodeId(1));
         let due = rig.lead.next_timeout().expect("it does not wait for ever");
-        rig.lead.step(due, &rig.state, &rig.follower, &mut rig.ops);
+        rig.lead
+            .step(due, &mut rig.state, &rig.follower, &mut rig.ops);
         let (_, outcome) = rig.lead.poll_answer().expect("a refusal");
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
         assert!(rig.state.topic("a").is_none());

@@ -79,3 +79,55 @@ fn a_record_is_acknowledged_before_its_crowd_has_it_and_then_all_have() {
         }
     }
 }
+
+fn three_of(shards: u16) -> Nodes {
+    Nodes::new(Shape {
+        nodes: 3,
+        shards,
+        auto_create: false,
+    })
+}
+
+fn controller_entries(nodes: &Nodes) -> u64 {
+    nodes.desk(NodeId(1)).controller().applied().0
+}
+
+#[test]
+fn a_crowd_gets_its_topics_by_few_commits_and_one_of_two_rivals_is_refused() {
+    let mut nodes = three_of(1);
+    let before = controller_entries(&nodes);
+    let clients = Vec::from_iter((0..1_200).map(|number| {
+        let topic = CreatableTopic::default()
+            .with_name(name(&format!("t{}", number / 2)))
+            .with_num_partitions(1)
+            .with_replication_factor(3);
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+        let client = nodes.connect(1 + number % 3, 0);
+        nodes.send(client, &request, 7);
+        client
+    }));
+    for rivals in clients.chunks(2) {
+        let answers = [0, 1].map(|at| nodes.answer::<CreateTopicsRequest>(rivals[at], 7));
+        let codes = answers.map(|it| ErrorCode::from_code(it.topics[0].error_code));
+        assert!(codes.contains(&ErrorCode::None), "{codes:?}");
+        assert!(codes.contains(&ErrorCode::TopicAlreadyExists), "{codes:?}");
+    }
+    let entries = controller_entries(&nodes) - before;
+    assert!(entries <= 20, "{entries}");
+}
+
+#[test]
+fn all_shards_get_producer_ids_of_their_own_by_few_commits() {
+    let mut nodes = three_of(8);
+    let before = controller_entries(&nodes);
+    let places = (1..=3).flat_map(|node| (0..8).map(move |shard| (node, shard)));
+    let clients = Vec::from_iter(places.map(|(node, shard)| nodes.connect(node, shard)));
+    for &client in &clients {
+        nodes.send(client, &init_producer_id(), 4);
+    }
+    let id_of = |client| nodes.answer::<InitProducerIdRequest>(client, 4).producer_id;
+    let mut ids = Vec::from_iter(clients.into_iter().map(id_of).map(|it| it.0));
+    ids.sort_unstable();
+    assert_eq!(ids, Vec::from_iter((0..24).map(|block| block * 1_000)));
+    assert_eq!(controller_entries(&nodes) - before, 2);
+}

@@ -12,8 +12,13 @@ use crate::service::ServiceAddress;
 /// How long to wait before asking again, when nobody leads or the leader is busy.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// How long to wait for an answer before asking again what may be asked twice.
+/// How long to wait for an answer before asking again what may be asked twice. What may not leaves
+/// the window then.
 const LOST_AFTER: Duration = Duration::from_secs(2);
+
+/// With how many questions on their way clients' requests wait here, in their order. If all were
+/// sent, the leader would turn most away, and those who came back would be behind the newest.
+pub(super) const WINDOW: usize = 64;
 
 /// With how many questions waiting a client's request is refused.
 const ASKS_MAX: usize = 4_096;
@@ -58,10 +63,14 @@ struct Asked {
 
 #[derive(Debug, PartialEq)]
 enum Phase {
-    /// To be asked at this time.
+    /// To be asked as soon as the window has room.
+    Due,
+    /// Due at this time.
     Waiting(Duration),
     /// On its way to there; to be taken for lost at this time.
     Sent(ServiceAddress, Duration),
+    /// Taken for lost on its way to there, but not to be repeated. An answer may come yet.
+    Overdue(ServiceAddress),
     /// Answered, but this must be applied here first.
     Applying(LogIndex, Buffer),
 }
@@ -98,10 +107,7 @@ impl Asks {
         deadline: Duration,
     ) -> Option<AskId> {
         let all = self.asked.values().map(|it| &it.what).chain([&what]);
-        let bytes = all.map(|it| match it {
-            What::Request(frame) => frame.len(),
-            What::Register(_) | What::ProducerIds => 0,
-        });
+        let bytes = all.map(What::request_bytes);
         // Of the others a desk has one each, and clients must not keep its node from joining.
         let is_full = self.asked.len() >= ASKS_MAX && matches!(what, What::Request(_));
         if is_full || bytes.sum::<usize>() > REQUEST_BYTES_MAX {
@@ -141,7 +147,7 @@ impl Asks {
     /// A node cannot be reached any more: what it was asked may be lost.
     pub(in crate::kafka::cluster) fn handle_unreachable(&mut self, now: Duration, node: NodeId) {
         for asked in self.asked.values_mut() {
-            if matches!(asked.phase, Phase::Sent(to, _) if to.node == node) {
+            if matches!(asked.phase, Phase::Sent(to, _) | Phase::Overdue(to) if to.node == node) {
                 asked.lose(now + RETRY_AFTER);
             }
         }
@@ -157,6 +163,7 @@ impl Asks {
         leader: Option<ServiceAddress>,
     ) -> Vec<AskOutput> {
         let mut outputs = Vec::new();
+        let mut sent = 0;
         self.asked.retain(|&id, asked| {
             if let Phase::Applying(index, payload) = &asked.phase
                 && *index <= applied
@@ -168,12 +175,17 @@ impl Asks {
                 outputs.push(AskOutput::TimedOut(id));
                 return false;
             }
-            let due = matches!(asked.phase, Phase::Waiting(at) | Phase::Sent(_, at) if at <= now);
-            if due {
-                asked.phase = ask_leader(now, id, asked, own, leader, &mut outputs);
-            }
+            asked.handle_time(now);
+            sent += usize::from(matches!(asked.phase, Phase::Sent(..)));
             true
         });
+        for (&id, asked) in &mut self.asked {
+            let may_go = sent < WINDOW || !matches!(asked.what, What::Request(_));
+            if asked.phase == Phase::Due && may_go {
+                asked.phase = ask_leader(now, id, asked, own, leader, &mut outputs);
+                sent += usize::from(leader.is_some());
+            }
+        }
         outputs
     }
 
@@ -181,13 +193,21 @@ impl Asks {
     pub(in crate::kafka::cluster) fn next_timeout(&self) -> Option<Duration> {
         let due = |asked: &Asked| match asked.phase {
             Phase::Waiting(at) | Phase::Sent(_, at) => at.min(asked.deadline),
-            Phase::Applying(..) => asked.deadline,
+            Phase::Due | Phase::Overdue(_) | Phase::Applying(..) => asked.deadline,
         };
         self.asked.values().map(due).min()
     }
 }
 
 impl Asked {
+    fn handle_time(&mut self, now: Duration) {
+        self.phase = match self.phase {
+            Phase::Sent(to, at) if at <= now && self.repeat == Repeat::Never => Phase::Overdue(to),
+            Phase::Sent(_, at) | Phase::Waiting(at) if at <= now => Phase::Due,
+            _ => return,
+        };
+    }
+
     /// Nobody knows what has become of it: it is asked again, or its time is up.
     fn lose(&mut self, again_at: Duration) {
         match self.repeat {
@@ -214,11 +234,7 @@ fn ask_leader(
     } else {
         AskOutput::Send(leader, Message::Ask { id: id.0, what })
     });
-    let lost_at = match asked.repeat {
-        Repeat::Harmless => now + LOST_AFTER,
-        Repeat::Never => asked.deadline,
-    };
-    Phase::Sent(leader, lost_at)
+    Phase::Sent(leader, now + LOST_AFTER)
 }
 
 #[cfg(test)]
@@ -351,6 +367,53 @@ mod tests {
             again[..],
             [AskOutput::Local(_, What::ProducerIds)]
         ));
+    }
+
+    /// A window and two more requests, and the ids of those that are sent at once.
+    fn crowded() -> (Asks, Vec<u64>) {
+        let mut asks = Asks::new(0);
+        for _ in 0..WINDOW + 2 {
+            asks.ask(ms(0), request(), Repeat::Never, ms(10_000));
+        }
+        let first = sent(&mut asks, 0);
+        (asks, first)
+    }
+
+    fn sent(asks: &mut Asks, at_ms: u64) -> Vec<u64> {
+        let outputs = asks.step(ms(at_ms), LogIndex(0), OWN, Some(LEADER));
+        let id = |output| match output {
+            AskOutput::Send(_, Message::Ask { id, .. }) => Some(id),
+            _ => None,
+        };
+        outputs.into_iter().filter_map(id).collect()
+    }
+
+    fn done() -> Outcome {
+        let (index, payload) = (LogIndex(0), Buffer::new());
+        Outcome::Done { index, payload }
+    }
+
+    #[test]
+    fn requests_beyond_the_window_keep_their_order_and_other_questions_pass_them() {
+        let (mut asks, first) = crowded();
+        assert_eq!(first, Vec::from_iter(1..=64));
+        asks.ask(ms(1), request(), Repeat::Never, ms(10_000));
+        asks.handle_answer(ms(1), AskId(9), done());
+        assert_eq!(sent(&mut asks, 1), [65]);
+        asks.ask(ms(2), What::ProducerIds, Repeat::Harmless, ms(10_000));
+        assert_eq!(sent(&mut asks, 2), [68]);
+    }
+
+    #[test]
+    fn lost_requests_leave_the_window_and_are_still_waited_for() {
+        let (mut asks, _) = crowded();
+        assert_eq!(asks.next_timeout(), Some(ms(2_000)));
+        assert_eq!(sent(&mut asks, 2_000), [65, 66]);
+        asks.handle_answer(ms(2_001), AskId(1), done());
+        asks.handle_unreachable(ms(2_001), LEADER.node);
+        let outputs = asks.step(ms(2_001), LogIndex(0), OWN, None);
+        assert_eq!(outputs[0], AskOutput::Answered(AskId(1), Buffer::new()));
+        assert_eq!(asks.next_timeout(), None);
     }
 
     #[test]

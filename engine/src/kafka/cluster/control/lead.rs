@@ -12,6 +12,7 @@ use highwater_consensus::{LogIndex, NodeId};
 use highwater_record::Buffer;
 
 use super::super::admin::AdminRequest;
+use super::ask::WINDOW;
 use super::message::{Outcome, What};
 use super::{AskId, Follower};
 use crate::codec::Put;
@@ -19,8 +20,11 @@ use crate::controller::{Answer, ClusterDefaults, Command, Controller, Draft};
 use crate::ops::{self, CONTROLLER, Op, OpError, OpId, OpQueue, OpResult};
 use crate::service::ServiceAddress;
 
-/// How many commands wait at most; further ones are told to come back.
-const WAITING_MAX: usize = 256;
+/// How many commands wait at most: the full windows of 64 desks. Further ones are told to come back.
+const WAITING_MAX: usize = 64 * WINDOW;
+
+/// The same for the bytes of their requests.
+const WAITING_BYTES_MAX: usize = 8 << 20;
 
 /// How many commands share a record at most: they are decided in one turn, and answered in one.
 const BATCH_MAX: usize = 256;
@@ -51,6 +55,7 @@ struct Task {
     asked_at: Duration,
     /// How often it was decided in vain.
     decisions: u32,
+    request_bytes: usize,
     what: Work,
 }
 
@@ -112,7 +117,10 @@ impl Lead {
         from: NodeId,
         what: What,
     ) {
-        if self.waiting.len() >= WAITING_MAX {
+        let request_bytes = what.request_bytes();
+        let waiting_bytes: usize = self.waiting.iter().map(|it| it.request_bytes).sum();
+        let room = WAITING_BYTES_MAX.saturating_sub(waiting_bytes);
+        if self.waiting.len() >= WAITING_MAX || request_bytes > room {
             self.answers.push_back((origin, Outcome::Busy));
             return;
         }
@@ -139,6 +147,7 @@ impl Lead {
             origin,
             asked_at: now,
             decisions: 0,
+            request_bytes,
             what,
         });
     }
@@ -608,5 +617,17 @@ mod tests {
         assert_eq!(origin, Origin::Local(AskId(1 + WAITING_MAX as u64)));
         assert_eq!(outcome, Outcome::Busy);
         assert!(rig.lead.poll_answer().is_none());
+        assert_eq!([(); 2].map(|()| rig.carry_out().len()), [1, BATCH_MAX]);
+    }
+
+    #[test]
+    fn bounded_bytes_wait_and_keep_no_other_question_out() {
+        let mut rig = Rig::busy();
+        let name = "a".repeat(WAITING_BYTES_MAX / 512);
+        for id in 1..=512 {
+            rig.ask_for_topic(id, &name, 1);
+        }
+        rig.ask(513);
+        assert_eq!(rig.answered(), [512]);
     }
 }

@@ -51,6 +51,16 @@ pub(in crate::kafka::cluster) enum What {
     Register(NodeRegistration),
 }
 
+impl What {
+    /// How many of its bytes a client has chosen.
+    pub(super) fn request_bytes(&self) -> usize {
+        match self {
+            What::Request(frame) => frame.len(),
+            What::Register(_) | What::ProducerIds => 0,
+        }
+    }
+}
+
 /// What came of it.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::kafka::cluster) enum Outcome {

@@ -105,17 +105,6 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    /// What comes after this, with these topics.
-    #[cfg(test)]
-    pub(crate) fn next(&self, topics: impl IntoIterator<Item = TopicDescription>) -> Metadata {
-        let topics = topics.into_iter();
-        Metadata {
-            topics: topics.map(|it| (it.name.clone(), Arc::new(it))).collect(),
-            generation: self.generation + 1,
-            ..Metadata::default()
-        }
-    }
-
     pub(crate) fn topic(&self, name: &TopicName) -> Option<&Arc<TopicDescription>> {
         self.topics.get(name)
     }
@@ -135,8 +124,8 @@ impl Metadata {
     }
 }
 
-/// The last metadata that came. Who needs it for each record keeps it, and looks here whether there is
-/// newer.
+/// The last metadata that came. Who needs a part of it for each record keeps that part, and looks here
+/// whether there is newer.
 #[derive(Debug, Default)]
 pub(crate) struct Latest {
     generation: AtomicU64,
@@ -144,25 +133,30 @@ pub(crate) struct Latest {
 }
 
 impl Latest {
-    fn get(&self) -> Arc<Metadata> {
+    /// Not to be kept for long: the next change copies all topics if it is.
+    pub(crate) fn get(&self) -> Arc<Metadata> {
         Arc::clone(&lock(&self.metadata))
     }
 
-    /// Brings what somebody has kept up to date. Whether it was not.
-    pub(crate) fn renew(&self, kept: &mut Arc<Metadata>) -> bool {
-        let is_old = self.generation.load(Ordering::Acquire) != kept.generation;
-        if is_old {
-            *kept = self.get();
-        }
-        is_old
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
-    /// Makes the next metadata of the last.
-    pub(crate) fn replace(&self, next: impl FnOnce(&Metadata) -> Metadata) {
-        let mut metadata = lock(&self.metadata);
-        let next = next(&metadata);
-        self.generation.store(next.generation, Ordering::Release);
-        *metadata = Arc::new(next);
+    /// Makes the next generation of the last.
+    fn update(&self, change: impl FnOnce(&mut Metadata)) {
+        let mut shared = lock(&self.metadata);
+        let metadata = Arc::make_mut(&mut shared);
+        change(metadata);
+        metadata.generation += 1;
+        self.generation
+            .store(metadata.generation, Ordering::Release);
+    }
+
+    /// The next generation has these topics.
+    #[cfg(test)]
+    pub(crate) fn set_topics(&self, topics: impl IntoIterator<Item = TopicDescription>) {
+        let topics = topics.into_iter().map(|it| (it.name.clone(), Arc::new(it)));
+        self.update(|metadata| metadata.topics = topics.collect());
     }
 }
 
@@ -350,6 +344,7 @@ impl Cluster {
         if self.metadata().is_newer_than(&seen, topics) {
             return Ok(());
         }
+        drop(seen);
         let topics = topics.iter().map(requested_topic).collect();
         self.ask(Some(topics), false).await.map(drop)
     }
@@ -438,12 +433,7 @@ impl Cluster {
         // What is late will be known later: the topic is created all the same.
         let _ = tokio::time::timeout(CREATION_WAIT, join_all(waits)).await;
         // What is remembered under its name is of one that was deleted.
-        self.latest.replace(|last| {
-            let mut next = Metadata::clone(last);
-            next.topics.remove(name);
-            next.generation += 1;
-            next
-        });
+        self.latest.update(|it| _ = it.topics.remove(name));
     }
 
     async fn await_topic(&self, broker: i32, name: &TopicName) {
@@ -518,11 +508,11 @@ impl Cluster {
     }
 
     fn learn(&self, answer: &MetadataResponse, every: bool) {
-        self.latest.replace(|last| {
-            let mut topics = match every {
-                true => BTreeMap::new(),
-                false => last.topics.clone(),
-            };
+        self.latest.update(|metadata| {
+            let topics = &mut metadata.topics;
+            if every {
+                topics.clear();
+            }
             for answered in &answer.topics {
                 let Some(name) = topic_name(answered) else {
                     continue;
@@ -532,13 +522,9 @@ impl Cluster {
                     None => topics.remove(&name),
                 };
             }
-            Metadata {
-                cluster_id: answer.cluster_id.as_ref().map(ToString::to_string),
-                controller: Some(answer.controller_id.0).filter(|id| *id >= 0),
-                brokers: brokers_of(answer),
-                topics,
-                generation: last.generation + 1,
-            }
+            metadata.cluster_id = answer.cluster_id.as_ref().map(ToString::to_string);
+            metadata.controller = Some(answer.controller_id.0).filter(|id| *id >= 0);
+            metadata.brokers = brokers_of(answer);
         });
     }
 }

@@ -285,6 +285,16 @@ impl Fetcher {
         all.into_iter()
     }
 
+    /// Whether any partition of the topic is assigned.
+    pub(super) fn reads(&self, topic: &TopicName) -> bool {
+        let [first, last] = [0, u32::MAX].map(|partition| TopicPartition {
+            topic: topic.clone(),
+            partition,
+        });
+        self.all()
+            .any(|it| it.range(&first..=&last).next().is_some())
+    }
+
     /// Each partition is in one of these.
     fn all(&self) -> impl Iterator<Item = &BTreeMap<TopicPartition, Assigned>> {
         std::iter::once(&self.partitions).chain(self.sessions.values().map(|it| &it.quiet))

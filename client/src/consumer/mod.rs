@@ -166,7 +166,7 @@ impl Consumer {
         start: StartAt,
     ) -> Result<(), ConsumeError> {
         // What the client remembers may be of an earlier topic of that name.
-        let is_read = self.assigned().any(|it| it.topic == partition.topic);
+        let is_read = self.fetcher.reads(&partition.topic);
         let known = self.cluster.metadata().topic(&partition.topic).cloned();
         let topic = match known {
             Some(it) if is_read && it.partitions.contains_key(&partition.partition) => it,

@@ -491,7 +491,7 @@ mod tests {
 
     fn accumulator_with(memory_bytes: usize) -> Accumulator {
         let latest = Arc::new(Latest::default());
-        latest.replace(|last| last.next([topic("t", &[Some(1); 12])]));
+        latest.set_topics([topic("t", &[Some(1); 12])]);
         let options = ProducerOptions {
             linger: LINGER,
             batch_bytes: 300,
@@ -588,7 +588,7 @@ mod tests {
     fn spread(accumulator: &Accumulator, leaders: &[i32], stalled: &[i32]) -> Vec<u32> {
         let described: Vec<_> = leaders.iter().copied().map(Some).collect();
         let latest = &accumulator.latest;
-        latest.replace(|last| last.next([topic("t", &described)]));
+        latest.set_topics([topic("t", &described)]);
         let place = |slot| usize::try_from(accumulator.partition(slot).partition).unwrap();
         let mut answered = vec![0; leaders.len()];
         for _ in 0..1_200 {

@@ -86,11 +86,11 @@ struct Broker {
     backoff: Backoff,
 }
 
-/// Who leads the partitions, as one answer about them said.
+/// Who leads the partitions. Each is looked up when it is needed, once in a generation of the metadata.
 #[derive(Default)]
 struct Leaders {
-    generation: u64,
-    by_slot: Vec<Option<i32>>,
+    /// Generation and leader. Generation 0 knows of none.
+    by_slot: Vec<(u64, Option<i32>)>,
 }
 
 impl Leaders {
@@ -100,16 +100,14 @@ impl Leaders {
         partitions: &[TopicPartition],
         metadata: &Metadata,
     ) -> Option<i32> {
-        if self.generation != metadata.generation {
-            self.generation = metadata.generation;
-            self.by_slot.clear();
+        let of = partitions.get(slot.0)?;
+        self.by_slot.resize(partitions.len(), (0, None));
+        let (generation, leader) = &mut self.by_slot[slot.0];
+        if *generation != metadata.generation {
+            *generation = metadata.generation;
+            *leader = metadata.leader(&of.topic, of.partition);
         }
-        let unknown = partitions.get(self.by_slot.len()..).unwrap_or_default();
-        let leaders = unknown
-            .iter()
-            .map(|of| metadata.leader(&of.topic, of.partition));
-        self.by_slot.extend(leaders);
-        self.by_slot.get(slot.0).copied().flatten()
+        *leader
     }
 }
 

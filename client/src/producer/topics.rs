@@ -9,10 +9,10 @@ use super::batch::Slot;
 use super::partitioner::Sticky;
 use crate::cluster::{Latest, Metadata, TopicDescription};
 
-/// The topics that records were sent to, as of some metadata.
+/// The topics that records were sent to. Each is looked up in newer metadata when it gets its next record:
+/// every new topic brings such, and must not cost as much as all before it.
 #[derive(Debug, Default)]
 pub(super) struct Topics {
-    metadata: Arc<Metadata>,
     places: BTreeMap<TopicName, usize>,
     topics: Vec<Topic>,
 }
@@ -26,23 +26,26 @@ pub(super) struct Topic {
     slots: Vec<Option<Slot>>,
     /// Whether the metadata has it, still.
     is_there: bool,
+    /// Of that metadata.
+    generation: u64,
 }
 
 impl Topics {
     /// A topic as the latest metadata has it, if it does.
     pub(super) fn get(&mut self, name: &TopicName, latest: &Latest) -> Option<&mut Topic> {
-        if latest.renew(&mut self.metadata) {
-            self.describe_again();
-        }
         let place = match self.places.get(name) {
             Some(&place) => place,
-            None => self.add(name)?,
+            None => self.add(name, &latest.get())?,
         };
-        self.topics.get_mut(place).filter(|topic| topic.is_there)
+        let topic = &mut self.topics[place];
+        if topic.generation != latest.generation() {
+            topic.describe_again(&latest.get());
+        }
+        topic.is_there.then_some(topic)
     }
 
-    fn add(&mut self, name: &TopicName) -> Option<usize> {
-        let description = Arc::clone(self.metadata.topic(name)?);
+    fn add(&mut self, name: &TopicName, metadata: &Metadata) -> Option<usize> {
+        let description = Arc::clone(metadata.topic(name)?);
         let place = self.topics.len();
         self.places.insert(name.clone(), place);
         self.topics.push(Topic {
@@ -50,23 +53,23 @@ impl Topics {
             description,
             slots: Vec::new(),
             is_there: true,
+            generation: metadata.generation,
         });
         Some(place)
-    }
-
-    fn describe_again(&mut self) {
-        for topic in &mut self.topics {
-            let description = self.metadata.topic(&topic.description.name);
-            topic.is_there = description.is_some();
-            if let Some(description) = description {
-                topic.description = Arc::clone(description);
-                topic.sticky.look_at(description);
-            }
-        }
     }
 }
 
 impl Topic {
+    fn describe_again(&mut self, metadata: &Metadata) {
+        let description = metadata.topic(&self.description.name);
+        self.generation = metadata.generation;
+        self.is_there = description.is_some();
+        if let Some(description) = description {
+            self.description = Arc::clone(description);
+            self.sticky.look_at(description);
+        }
+    }
+
     /// The slot of a partition; `new` makes one.
     pub(super) fn slot(&mut self, partition: u32, new: impl FnOnce(&TopicName) -> Slot) -> Slot {
         let at = usize::try_from(partition).expect("a partition is less than 2^31");
@@ -83,6 +86,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn news_of_one_topic_neither_copy_nor_visit_the_others_and_reach_them_all_the_same() {
+        let (latest, mut topics) = (Latest::default(), Topics::default());
+        let mut learn = |partitions: usize, name: &str| {
+            latest.set_topics(["t", "u"].map(|it| topic(it, &vec![Some(1); partitions])));
+            topics.get(&TopicName::new(name).unwrap(), &latest);
+            let counts = topics
+                .topics
+                .iter()
+                .map(|it| it.description.partition_count());
+            (Vec::from_iter(counts), Arc::as_ptr(&latest.get()))
+        };
+        let (_, place) = learn(1, "t");
+        assert_eq!(learn(2, "u"), (vec![1, 2], place));
+        assert_eq!(learn(3, "t"), (vec![3, 2], place));
+    }
+
+    #[test]
     fn topics_come_and_go_with_the_metadata() {
         let latest = Latest::default();
         let mut topics = Topics::default();
@@ -93,7 +113,7 @@ mod tests {
             assert_eq!(count, expected);
         };
         partitions(None);
-        let now = |described| latest.replace(|last| last.next(described));
+        let now = |described| latest.set_topics(described);
         now(vec![topic("t", &[Some(1); 2]), topic("u", &[Some(1)])]);
         partitions(Some(2));
         now(vec![topic("t", &[Some(1); 3])]);

@@ -6,8 +6,8 @@
 //! - [`ApiKey`] and its [`Versions`] are the table of what is spoken.
 //! - A server reads a frame's [`RequestHeader`], decodes a [`Request`], and encodes a
 //!   [`Response`]. A client encodes a [`Call`] and decodes its answer.
-//! - Produce and Fetch are written by hand, so that records are never copied. All other messages
-//!   come from [`messages`].
+//! - Produce and Fetch are written by hand, so that records are never copied, and so is
+//!   [`SharedConfigsResponse`]. All other messages come from [`messages`].
 //! - Bytes from the wire are never trusted: see [`DecodeError`], and the limits
 //!   [`REQUEST_ELEMENTS_MAX`] and [`TAGGED_FIELDS_MAX`].
 //!
@@ -35,6 +35,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod configs;
 mod error;
 mod error_code;
 mod fetch;
@@ -49,6 +50,7 @@ mod tests;
 mod versions;
 mod wire;
 
+pub use configs::{ConfigList, SharedConfigsResponse, SharedConfigsResult};
 pub use error::{DecodeError, EncodeError};
 pub use error_code::ErrorCode;
 pub use fetch::{

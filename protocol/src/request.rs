@@ -9,7 +9,7 @@ use crate::messages::*;
 use crate::schema::{check_request, check_response};
 use crate::{
     ApiKey, DecodeError, EncodeError, ErrorCode, FetchRequest, FetchResponse, Frame,
-    ProduceRequest, ProduceResponse, RequestHeader, api_versions_response,
+    ProduceRequest, ProduceResponse, RequestHeader, SharedConfigsResponse, api_versions_response,
 };
 
 /// A request that a client sends and knows the answer's type of.
@@ -118,6 +118,8 @@ macro_rules! generated_messages {
             Produce(ProduceResponse),
             /// Key 1.
             Fetch(FetchResponse<Vec<Bytes>>),
+            /// [`ApiKey::DescribeConfigs`], for any number of resources.
+            SharedConfigs(SharedConfigsResponse),
             $(#[doc = concat!("[`ApiKey::", stringify!($variant), "`].")] $variant($response),)*
         }
 
@@ -128,12 +130,13 @@ macro_rules! generated_messages {
                 match self {
                     Self::Produce(_) => ApiKey::Produce,
                     Self::Fetch(_) => ApiKey::Fetch,
+                    Self::SharedConfigs(_) => ApiKey::DescribeConfigs,
                     $(Self::$variant(_) => ApiKey::$variant,)*
                 }
             }
 
             /// The whole frame, length prefix first, as chunks to be written in order: one, but
-            /// for Fetch, whose records are spliced in without copying.
+            /// where records or shared configs are spliced in without copying.
             ///
             /// # Errors
             /// [`EncodeError`] if the message cannot be written in `version`.
@@ -151,6 +154,7 @@ macro_rules! generated_messages {
                 let bytes = match self {
                     Self::Produce(response) => response.encode(version, bytes)?,
                     Self::Fetch(response) => response.encode(version, &mut frame, bytes)?,
+                    Self::SharedConfigs(response) => response.encode(version, &mut frame, bytes)?,
                     $(Self::$variant(response) => {
                         encode(key, version, response, &mut bytes)?;
                         bytes
@@ -216,6 +220,12 @@ impl From<ProduceResponse> for Response {
 impl From<FetchResponse<Vec<Bytes>>> for Response {
     fn from(response: FetchResponse<Vec<Bytes>>) -> Self {
         Self::Fetch(response)
+    }
+}
+
+impl From<SharedConfigsResponse> for Response {
+    fn from(response: SharedConfigsResponse) -> Self {
+        Self::SharedConfigs(response)
     }
 }
 

@@ -1,10 +1,12 @@
 //! DescribeConfigs: every config with its value and where it comes from.
 
-use highwater_protocol::ErrorCode;
+use std::collections::{BTreeMap, BTreeSet};
+
 use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, StrBytes,
+    DescribeConfigsSynonym, StrBytes,
 };
+use highwater_protocol::{ConfigList, ErrorCode, SharedConfigsResponse, SharedConfigsResult};
 
 use super::view::View;
 use crate::config::{ConfigKey, ConfigType, TOPIC_CONFIGS};
@@ -19,36 +21,50 @@ pub(super) const SOURCE_TOPIC: i8 = 1;
 const SOURCE_STATIC_BROKER: i8 = 4;
 pub(super) const SOURCE_DEFAULT: i8 = 5;
 
-/// How many resources are described at once: each takes a few bytes to ask for, and thousands to
-/// answer.
-const RESOURCES_MAX: usize = 1_000;
+/// How many lists of configs are made for one answer: each takes a few bytes to ask for, and
+/// thousands to make. Topics that are configured alike share one.
+const LISTS_MAX: usize = 1_000;
+
+const TOO_MANY: (ErrorCode, &str) = (
+    ErrorCode::PolicyViolation,
+    "too many resources with different configs: ask for at most 1000 at once",
+);
 
 /// The answer.
-pub(super) fn describe(request: &DescribeConfigsRequest, view: &View) -> DescribeConfigsResponse {
-    let resources = (0..).zip(&request.resources);
-    let results = resources.map(|(number, resource)| {
-        let result = DescribeConfigsResult::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name.clone());
-        let configs = match number {
-            0..RESOURCES_MAX => configs_of(resource, request, view),
-            _ => Err((ErrorCode::PolicyViolation, "too many resources at once")),
+pub(super) fn describe(request: &DescribeConfigsRequest, view: &View) -> SharedConfigsResponse {
+    let (mut seen, mut shared, mut made) = (BTreeSet::new(), BTreeMap::new(), 0);
+    let results = request.resources.iter().map(|resource| {
+        // A topic shares once: else a request that repeats a name would get hundreds of megabytes.
+        let topic = view.state.topic(&resource.resource_name);
+        let topic =
+            topic.filter(|it| resource.resource_type == TOPIC_RESOURCE && seen.insert(it.id()));
+        let likeness = topic.map(|topic| {
+            let own = Vec::from_iter(topic.configs().own());
+            (own, topic.replication(), &resource.configuration_keys)
+        });
+        let configs = match likeness.as_ref().and_then(|it| shared.get(it)) {
+            Some(list) => Ok(ConfigList::clone(list)),
+            None if made == LISTS_MAX => Err(TOO_MANY),
+            None => configs_of(resource, request, view).inspect(|list| {
+                made += 1;
+                shared.extend(likeness.map(|it| (it, ConfigList::clone(list))));
+            }),
         };
-        match configs {
-            Ok(configs) => result.with_configs(configs),
-            Err((code, message)) => result
-                .with_error_code(code.code())
-                .with_error_message(Some(StrBytes::from_static_str(message))),
+        SharedConfigsResult {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            configs,
         }
     });
-    DescribeConfigsResponse::default().with_results(results.collect())
+    let results = results.collect();
+    SharedConfigsResponse { results }
 }
 
 fn configs_of(
     resource: &DescribeConfigsResource,
     request: &DescribeConfigsRequest,
     view: &View,
-) -> Result<Vec<DescribeConfigsResourceResult>, (ErrorCode, &'static str)> {
+) -> Result<ConfigList, (ErrorCode, &'static str)> {
     let wanted = |name: &str| match &resource.configuration_keys {
         Some(keys) => keys.iter().any(|key| &**key == name),
         None => true,
@@ -64,7 +80,7 @@ fn configs_of(
         BROKER_RESOURCE => {
             // The empty name means what holds for all brokers, of which there is nothing.
             if resource.resource_name.is_empty() {
-                return Ok(Vec::new());
+                return Ok(ConfigList::default());
             }
             let own = view.config.registration.node.0.to_string();
             if *resource.resource_name != *own {

@@ -66,3 +66,63 @@ fn megabytes_for_the_controller_go_beside_the_beats() {
         assert_eq!(code, ErrorCode::InvalidTopicException.code());
     }
 }
+
+fn topic_resource(topic: &str) -> DescribeConfigsResource {
+    DescribeConfigsResource::default()
+        .with_resource_type(2)
+        .with_resource_name(text(topic))
+        .with_configuration_keys(None)
+}
+
+/// As `kafka-topics --describe` asks.
+#[test]
+fn the_configs_of_all_topics_are_told_at_once_as_they_are_one_by_one() {
+    let mut nodes = Nodes::new(Shape {
+        nodes: 3,
+        shards: 1,
+        auto_create: false,
+    });
+    let client = nodes.connect(1, 0);
+    let topics = Vec::from_iter((0..1_200).map(|number| {
+        let config = CreatableTopicConfig::default()
+            .with_name(text("retention.ms"))
+            .with_value(Some(text(&(1 + number % 2).to_string())));
+        CreatableTopic::default()
+            .with_name(name(&number.to_string()))
+            .with_num_partitions(1)
+            .with_replication_factor(1 + number % 3)
+            .with_configs(vec![config])
+    }));
+    for some in topics.chunks(600) {
+        nodes.ask(
+            client,
+            &CreateTopicsRequest::default().with_topics(some.to_vec()),
+            7,
+        );
+    }
+    let mut describe = |resources: &[DescribeConfigsResource]| {
+        let request = DescribeConfigsRequest::default().with_resources(resources.to_vec());
+        nodes.ask(client, &request, 4).results
+    };
+    let mut resources = Vec::from_iter(topics.iter().map(|it| topic_resource(&it.name)));
+    resources[10].configuration_keys = Some(vec![text("retention.ms")]);
+    // The broker of that name.
+    resources[1].resource_type = 4;
+    let all = describe(&resources);
+    assert!(all.iter().all(|it| it.error_code == 0));
+    for at in (0..20).chain(1_190..1_200) {
+        assert_eq!(all[at], describe(&resources[at..=at])[0]);
+    }
+}
+
+#[test]
+fn a_topic_that_is_named_over_and_over_is_described_a_thousand_times() {
+    let mut nodes = Nodes::single();
+    let client = nodes.connect(1, 0);
+    nodes.ask(client, &metadata(&["t"]), 12);
+    let request =
+        DescribeConfigsRequest::default().with_resources(vec![topic_resource("t"); 1_001]);
+    let results = nodes.ask(client, &request, 4).results;
+    let codes = error_codes(results[999..].iter().map(|it| it.error_code));
+    assert_eq!(codes, [ErrorCode::None, ErrorCode::PolicyViolation]);
+}

@@ -53,14 +53,8 @@ impl Draft<'_> {
         self.state
     }
 
-    /// Whether nothing is to happen so far. Otherwise an answer is true only once the record
-    /// holds, also one that refuses.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.events.is_empty()
-    }
-
     /// As [`Controller::decide`]. `None` if there is no room for what follows from the command;
-    /// an empty draft has room for any.
+    /// an empty draft has room for any. The answer is true only once the record holds, also one that refuses.
     pub(crate) fn decide(
         &mut self,
         command: &Command,
@@ -72,7 +66,7 @@ impl Draft<'_> {
             let touched = record.events.iter().map(|it| self.partitions_of(it));
             let partitions = self.partitions + touched.sum::<usize>();
             let bytes = self.bytes + record.encode().len();
-            if !self.is_empty() && (bytes > BYTES_MAX || partitions > PARTITIONS_MAX) {
+            if !self.events.is_empty() && (bytes > BYTES_MAX || partitions > PARTITIONS_MAX) {
                 return None;
             }
             (self.bytes, self.partitions) = (bytes, partitions);
@@ -85,7 +79,7 @@ impl Draft<'_> {
 
     /// The record, unless it is empty.
     pub(crate) fn finish(mut self) -> Option<Record> {
-        (!self.is_empty()).then(|| Record {
+        (!self.events.is_empty()).then(|| Record {
             based_on: self.state.last_record(),
             events: std::mem::take(&mut self.events),
         })

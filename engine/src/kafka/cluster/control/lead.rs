@@ -3,7 +3,8 @@
 //! what comes meanwhile shares the next.
 //!
 //! Nothing here asks whether this node leads. Group 0 does: it refuses a proposal elsewhere, and
-//! a record that was decided upon an old state is void.
+//! a record that was decided upon an old state is void. Answers that need no record may rest on an
+//! old state too, so they wait for a read point (Raft thesis, 6.4) and are void alike.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -74,17 +75,28 @@ impl Work {
     }
 }
 
-/// The record under way.
+/// Commands that are decided, while it is not known whether that holds.
 #[derive(Debug)]
 struct Active {
     /// With what they are told if it holds.
     tasks: Vec<(Task, Answer)>,
+    proof: Proof,
     phase: Phase,
+}
+
+/// What shows that they were decided upon the newest state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Proof {
+    /// Their record is not void.
+    Record,
+    /// They have none, and up to a read point no record has followed this one.
+    StillLast(LogIndex),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    Proposing(OpId),
+    /// Group 0 is asked for the commit, or for the read point.
+    Asking(OpId),
     Applying(LogIndex),
 }
 
@@ -152,26 +164,27 @@ impl Lead {
         });
     }
 
-    /// Whether this operation is the proposal under way; [`handle_done`](Lead::handle_done)
+    /// Whether this operation is the one under way; [`handle_done`](Lead::handle_done)
     /// wants its result then.
     pub(in crate::kafka::cluster) fn has_asked(&self, id: OpId) -> bool {
         let active = self.active.as_ref();
-        active.is_some_and(|active| active.phase == Phase::Proposing(id))
+        active.is_some_and(|active| active.phase == Phase::Asking(id))
     }
 
-    /// The proposal is answered; [`step`](Lead::step) goes on.
+    /// It is answered; [`step`](Lead::step) goes on.
     pub(in crate::kafka::cluster) fn handle_done(&mut self, result: OpResult) {
-        let mut active = self.active.take().expect("a proposal was under way");
+        let mut active = self.active.take().expect("an operation was under way");
         let outcome = match result {
-            Ok(ops::Outcome::Proposed { index }) => {
+            Ok(ops::Outcome::Proposed { index } | ops::Outcome::Barrier { index, .. }) => {
                 active.phase = Phase::Applying(index);
                 self.active = Some(active);
                 return;
             }
-            Ok(other) => unreachable!("{other:?} answers no proposal"),
+            Ok(other) => unreachable!("{other:?} answers neither proposal nor barrier"),
             Err(OpError::NotLeader { .. } | OpError::UnknownGroup) => Outcome::NotController,
             Err(OpError::Busy(_) | OpError::TooLarge { .. } | OpError::Storage(_)) => Outcome::Busy,
-            Err(_) => Outcome::Unknown,
+            Err(_) if active.proof == Proof::Record => Outcome::Unknown,
+            Err(_) => Outcome::Busy,
         };
         if outcome == Outcome::NotController {
             // The others would hear the same.
@@ -195,8 +208,12 @@ impl Lead {
         if let Some(Phase::Applying(index)) = self.active.as_ref().map(|it| it.phase)
             && let Some(active) = self.active.take_if(|_| index <= state.applied())
         {
-            let is_last = state.last_record() == index;
-            match follower.outcome_of(index).or(is_last.then_some(true)) {
+            let holds = match active.proof {
+                Proof::Record if state.last_record() == index => Some(true),
+                Proof::Record => follower.outcome_of(index),
+                Proof::StillLast(record) => Some(state.last_record() == record),
+            };
+            match holds {
                 Some(true) => {
                     for (task, answer) in &active.tasks {
                         self.answer(task, answer, index);
@@ -209,7 +226,7 @@ impl Lead {
             }
         }
         if self.active.is_none() {
-            self.propose(now, state, ops);
+            self.decide(now, state, ops);
         }
     }
 
@@ -234,7 +251,7 @@ impl Lead {
         self.answers.pop_front()
     }
 
-    fn propose(&mut self, now: Duration, state: &mut Controller, ops: &mut OpQueue) {
+    fn decide(&mut self, now: Duration, state: &mut Controller, ops: &mut OpQueue) {
         let mut draft = Draft::new(state);
         let mut tasks = Vec::new();
         while tasks.len() < BATCH_MAX
@@ -251,20 +268,25 @@ impl Lead {
                 self.waiting.push_front(task);
                 break;
             };
-            if draft.is_empty() {
-                self.answer(&task, &answer, draft.state().applied());
-            } else {
-                tasks.push((task, answer));
+            tasks.push((task, answer));
+        }
+        let (op, proof) = match draft.finish() {
+            Some(record) => {
+                let body = Buffer::from(record.encode());
+                (Op::Propose { body }, Proof::Record)
             }
-        }
-        if let Some(record) = draft.finish() {
-            let body = Buffer::from(record.encode());
-            let phase = Phase::Proposing(ops.submit(CONTROLLER, Op::Propose { body }));
-            self.active = Some(Active { tasks, phase });
-        }
+            None if tasks.is_empty() => return,
+            None => (Op::Barrier, Proof::StillLast(state.last_record())),
+        };
+        let phase = Phase::Asking(ops.submit(CONTROLLER, op));
+        self.active = Some(Active {
+            tasks,
+            proof,
+            phase,
+        });
     }
 
-    /// The commands of a void record are the next to be decided.
+    /// Commands that were decided in vain are the next to be decided.
     fn put_back(&mut self, active: Active) {
         for (mut task, _) in active.tasks.into_iter().rev() {
             task.decisions += 1;
@@ -307,10 +329,10 @@ mod tests {
     use highwater_log::Incarnation;
     use highwater_protocol::messages::{CreatableTopic, CreateTopicsRequest, StrBytes};
     use highwater_protocol::{ApiKey, Call, LENGTH_BYTES, RequestHeader};
-    use highwater_record::LeaderEpoch;
+    use highwater_record::{LeaderEpoch, Offset};
 
     use super::*;
-    use crate::controller::{Listener, NodeRegistration, RECORD_VERSION, Record};
+    use crate::controller::{Event, Listener, NodeRegistration, RECORD_VERSION, Record};
     use crate::io::Now;
     use crate::ops::{Asked, CommittedEntry, CommittedKind, Outcome as OpOutcome};
 
@@ -450,6 +472,15 @@ mod tests {
             self.step();
         }
 
+        fn read_point(&mut self, index: LogIndex) {
+            let high_watermark = Offset::ZERO;
+            self.lead.handle_done(Ok(OpOutcome::Barrier {
+                index,
+                high_watermark,
+            }));
+            self.step();
+        }
+
         /// Commits what is proposed; who is answered then.
         fn carry_out(&mut self) -> Vec<u64> {
             let body = self.proposal().expect("a proposal");
@@ -541,6 +572,31 @@ mod tests {
     }
 
     #[test]
+    fn a_new_leader_refuses_nothing_by_a_state_that_lags() {
+        let mut rig = Rig::busy();
+        rig.ask_for_topic(1, "a", 1);
+        rig.carry_out();
+        rig.carry_out();
+        rig.ask_for_topic(2, "a", 1);
+        rig.lead.handle_done(Err(OpError::Indefinite));
+        let (_, outcome) = rig.lead.poll_answer().unwrap();
+        assert_eq!(outcome, Outcome::Busy, "nothing can have happened");
+
+        rig.ask_for_topic(3, "a", 1);
+        rig.read_point(rig.state.applied().next());
+        // What the leader before it has acknowledged.
+        let id = rig.state.topic("a").unwrap().id();
+        let deletion = Record {
+            based_on: rig.state.last_record(),
+            events: vec![Event::TopicDeleted { id }],
+        };
+        rig.commit(Buffer::from(deletion.encode()));
+        rig.step();
+        assert_eq!(rig.carry_out(), [3]);
+        assert!(rig.state.topic("a").is_some());
+    }
+
+    #[test]
     fn the_commands_of_a_void_record_keep_their_places_but_not_for_ever() {
         for voids in [1, DECISIONS_MAX - 1, DECISIONS_MAX] {
             let mut rig = Rig::busy();
@@ -579,6 +635,7 @@ mod tests {
         let due = rig.lead.next_timeout().expect("it does not wait for ever");
         rig.lead
             .step(due, &mut rig.state, &rig.follower, &mut rig.ops);
+        rig.read_point(rig.state.applied());
         let (_, outcome) = rig.lead.poll_answer().expect("a refusal");
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
         assert!(rig.state.topic("a").is_none());

@@ -168,3 +168,26 @@ fn who_waits_in_vain_for_what_other_nodes_may_have_is_sent_away() {
     nodes.ask(client, &metadata(&["t"]), 12);
     assert!(nodes.is_closed(client));
 }
+
+#[test]
+fn a_deposed_controller_answers_no_command_by_what_it_knew() {
+    let mut nodes = three_with_a_topic();
+    let old = told_by(&mut nodes, 1, 0).controller_id.0;
+    nodes.cut = links_of(old);
+    nodes.run_for(3 * MISSED_WITHIN);
+    let [alone, other] = [old, old % 3 + 1].map(|it| nodes.connect(it.cast_unsigned(), 0));
+    let made = nodes.ask(other, &metadata(&["new"]), 12);
+    assert_eq!(codes(&made), [ErrorCode::None]);
+    for (timeout_ms, expected) in [
+        (1_000, ErrorCode::RequestTimedOut),
+        (10_000, ErrorCode::None),
+    ] {
+        let delete = DeleteTopicsRequest::default().with_topic_names(vec![name("new")]);
+        let answer = nodes.ask(alone, &delete.with_timeout_ms(timeout_ms), 5);
+        assert_eq!(
+            ErrorCode::from_code(answer.responses[0].error_code),
+            expected
+        );
+        nodes.cut.clear();
+    }
+}

@@ -61,16 +61,17 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether it leaves the number of a topic's replicas to the cluster, and fewer nodes than
-    /// that have registered.
+    /// Whether a topic's replicas need more nodes than have registered, and more are sure to
+    /// exist: there are as many as the default number of replicas.
     #[must_use]
     pub fn lacks_nodes(&self, defaults: &ClusterDefaults, state: &Controller) -> bool {
         let Command::CreateTopics { topics, .. } = self else {
             return false;
         };
+        let sure = usize::from(defaults.replication);
         let wanted = topics
             .iter()
-            .filter_map(|it| it.default_replication(defaults));
+            .map(|it| usize::try_from(it.replication).map_or(sure, |it| it.min(sure)));
         wanted.max() > Some(state.nodes().count())
     }
 }
@@ -97,14 +98,6 @@ pub struct AssignedReplicas {
     pub partition: i32,
     /// The nodes as sent, in order of preference.
     pub replicas: Vec<i32>,
-}
-
-impl NewTopic {
-    /// How many replicas the cluster's default gives it, if that is to decide.
-    fn default_replication(&self, defaults: &ClusterDefaults) -> Option<usize> {
-        let is_open = self.replication == -1 && self.assignment.is_empty();
-        is_open.then(|| usize::from(defaults.replication))
-    }
 }
 
 /// A topic by either of its names.

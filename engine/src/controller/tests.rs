@@ -574,6 +574,26 @@ fn alteration(name: &str, value: u32) -> Command {
 }
 
 #[test]
+fn a_topic_lacks_nodes_only_while_more_are_sure_to_come() {
+    let lacks = |nodes, replication| {
+        let Cluster {
+            state, defaults, ..
+        } = Cluster::of(nodes);
+        let topics = vec![topic("t", 1, replication)];
+        Command::CreateTopics {
+            topics,
+            validate_only: false,
+        }
+        .lacks_nodes(&defaults, &state)
+    };
+    assert_eq!(
+        [-1, 2, 3, 4].map(|it| lacks(2, it)),
+        [true, false, true, true]
+    );
+    assert_eq!([-1, 2, 3, 4].map(|it| lacks(3, it)), [false; 4]);
+}
+
+#[test]
 fn a_draft_touches_no_more_partitions_than_a_command_may_make() {
     let mut cluster = Cluster::of(3);
     cluster.run(&creation("a", 600));

@@ -36,8 +36,8 @@ const DECISIONS_MAX: u32 = 16;
 /// How long a command waits in the queue at most: whoever asked has given up by then.
 const WAITING_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How long the creation of a topic waits for nodes that have not registered yet, where it
-/// leaves the number of replicas to the cluster: at its first start they come one by one.
+/// How long the creation of a topic waits for nodes that have not registered yet: at a cluster's
+/// first start they come one by one.
 const JOINING_MAX: Duration = Duration::from_secs(5);
 
 /// Who is to get the answer.

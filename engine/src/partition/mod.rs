@@ -239,6 +239,11 @@ impl Partition {
         &mut self.producers
     }
 
+    /// Up to where `peer` has what is committed, if this replica leads.
+    pub(crate) fn committed_on(&self, peer: NodeId) -> Option<LogIndex> {
+        Some(self.raft.match_index(peer)?.min(self.raft.commit_index()))
+    }
+
     /// Who leads, as far as this replica knows.
     pub(crate) fn leader_hint(&self) -> Option<LeaderHint> {
         Some(LeaderHint {

@@ -49,7 +49,7 @@ pub(super) enum RoundKind {
     Plain,
     /// It is time, and the peer is to keep the rows.
     Kept,
-    /// Reads wait.
+    /// Reads wait: here for its answer, or at the peer for the commit that it tells.
     ForReads,
 }
 

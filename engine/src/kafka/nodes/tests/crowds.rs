@@ -131,3 +131,19 @@ fn all_shards_get_producer_ids_of_their_own_by_few_commits() {
     assert_eq!(ids, Vec::from_iter((0..24).map(|block| block * 1_000)));
     assert_eq!(controller_entries(&nodes) - before, 2);
 }
+
+#[test]
+fn topics_that_are_made_one_by_one_wait_for_no_beat_at_any_node() {
+    let mut nodes = three_of(1);
+    for number in 0..30 {
+        let topic = CreatableTopic::default()
+            .with_name(name(&format!("t{number}")))
+            .with_num_partitions(1)
+            .with_replication_factor(3);
+        let (client, begun) = (nodes.connect(1 + number % 3, 0), nodes.now);
+        let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+        assert_eq!(nodes.ask(client, &request, 7).topics[0].error_code, 0);
+        let took = nodes.now.saturating_sub(begun);
+        assert!(took < Duration::from_millis(75), "{number}: {took:?}");
+    }
+}

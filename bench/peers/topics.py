@@ -4,7 +4,8 @@
     topics.py --dir /var/lib [--kafka] now=target/release/highwater [before=BINARY]
 
 A topic has one partition with three replicas. The clients are this script, spread over three nodes; each asks for the next
-topic when it has its answer. An answer says that the controller has decided, not that the partition has a leader.
+topic when it has its answer, and a single one asks the nodes in turn.
+An answer says that the controller has decided, not that the partition has a leader.
 The producer sends 100 records a second, a second at a time: its p50 is that of the median second, its p99 that of the worst.
 Each run has nodes of its own. Builds and Kafka take turns. Servers and folders are gone when it ends, also by Ctrl-C.
 """
@@ -65,10 +66,10 @@ def ask(driver: KafkaDriver, request: Callable[[bytes], bytes], topics: int, cli
         asking = stack.enter_context(selectors.DefaultSelector())
         idle = [stack.enter_context(socket.create_connection(tuple(address.split(":")),
                                                              source_address=(f"127.0.0.{2 + number // PER_ADDRESS}", 0)))
-                for number, address in zip(range(clients), itertools.cycle(driver.site.bootstrap.split(",")))]
+                for number, address in zip(range(max(clients, NODES)), itertools.cycle(driver.site.bootstrap.split(",")))]
         began, used, errors, slowest = time.monotonic(), cpu_seconds(driver.site.servers.pids), 0, 0.0
         while left or asking.get_map():
-            while idle and left:
+            while left and len(asking.get_map()) < clients:
                 stream, topic = idle.pop(0), left.pop()
                 body = request(topic)
                 stream.sendall(struct.pack(">i", len(body)) + body)

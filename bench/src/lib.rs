@@ -43,6 +43,7 @@ pub use end_to_end::{EndToEndLoad, EndToEndReport, end_to_end};
 pub use latency::{Latencies, Percentiles};
 pub use mixed::{MixedLoad, MixedReport, Side, mixed};
 pub use noise::RECORD_BYTES_MAX;
+pub use pace::Pacer;
 pub use probe::DiskProbe;
 pub use produce::{ProduceLoad, ProduceReport, produce};
 pub use progress::Progress;

@@ -103,14 +103,17 @@ const TICK: Duration = Duration::from_micros(250);
 
 /// Waits more precisely than the runtime's timer, which ticks every millisecond.
 #[derive(Debug)]
-pub(crate) struct Pacer {
+pub struct Pacer {
     timer: AsyncFd<OwnedFd>,
     woken: Option<Instant>,
 }
 
 impl Pacer {
     /// Must be called within a runtime.
-    pub(crate) fn new() -> Result<Pacer> {
+    ///
+    /// # Errors
+    /// If the system gives no timer.
+    pub fn new() -> Result<Pacer> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags);
         #[expect(
@@ -122,7 +125,10 @@ impl Pacer {
     }
 
     /// Waits until then; a little longer if it has just waited, and not at all if it is past.
-    pub(crate) async fn until(&mut self, at: Instant) -> Result<()> {
+    ///
+    /// # Errors
+    /// If the timer cannot be set, or the runtime has ended.
+    pub async fn until(&mut self, at: Instant) -> Result<()> {
         let at = self.woken.map_or(at, |woken| at.max(woken + TICK));
         loop {
             let left = at.saturating_duration_since(Instant::now());

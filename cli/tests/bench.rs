@@ -133,6 +133,25 @@ fn a_node_in_the_process_is_held_against_its_disk_and_leaves_nothing() {
 }
 
 #[test]
+fn three_nodes_in_the_process_are_followed_and_leave_nothing() {
+    let folder = TempDir::new().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_highwater"))
+        .args(["--json", "bench", "follow", "--dir"])
+        .arg(folder.path())
+        .args(["--rate", "50", "--seconds", "0.01", "--warm-up", "0.2"])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report = &lines(&String::from_utf8(output.stdout).unwrap())[1];
+    let followers = &report["at_followers"];
+    for at in [&report["at_leader"], &followers[0], &followers[1]] {
+        assert!(at["p50_us"].as_u64().unwrap() > 0, "{report}");
+        assert_eq!(at["p50_us"], at["max_us"], "one record counts");
+    }
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn what_is_sent_is_read_at_the_tail_meanwhile() {
     let dev = Dev::start(1, &[]);
     let short = ["--seconds", "1", "--warm-up", "1", "--record-bytes", "64"];

@@ -142,6 +142,7 @@ fn every_command_has_help_with_examples() {
         &["bench", "limits"],
         &["bench", "cluster"],
         &["bench", "embedded"],
+        &["bench", "follow"],
         &["bench", "produce"],
         &["bench", "consume"],
         &["bench", "end-to-end"],

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use highwater::config::Config;
-use highwater::setup::{CONFIG_FILE, ClusterPlan, make_cluster};
+use highwater::setup::{CONFIG_FILE, ClusterPlan, ReservedPorts, make_cluster, reserve_ports};
 use highwater::{NewRecord, Node, NodeError, TopicPartition};
 use highwater_bench::limits::disk;
 use highwater_bench::{CpuMeter, Progress, Spread};
@@ -106,8 +106,8 @@ impl Arguments {
         for _ in 0..self.runs {
             let time = Duration::from_secs_f64(self.seconds);
             let disk = in_scratch(&self.dir, move |dir| disk::large_writes(dir, time)).await?;
-            let site = Site::start(&self.dir)?;
-            turns.push((self.load(&site.node, progress).await?, megabytes(disk)));
+            let site = Site::start(&self.dir, 1)?;
+            turns.push((self.load(&site.nodes[0], progress).await?, megabytes(disk)));
         }
         let of_node = |of: &dyn Fn(&Run) -> f64| Spread::of(turns.iter().map(|(run, _)| of(run)));
         Ok(Report {
@@ -179,36 +179,38 @@ impl Arguments {
     }
 }
 
-/// A cluster of one node in a temporary folder, on whichever ports are free.
-struct Site {
-    node: Node,
+/// A cluster in this process and a temporary folder, on whichever ports are free.
+pub(super) struct Site {
+    pub(super) nodes: Vec<Node>,
+    _ports: ReservedPorts,
     _folder: TempDir,
 }
 
 impl Site {
-    fn start(within: &Path) -> Result<Site> {
-        let folder = disk::scratch(within)?;
+    pub(super) fn start(within: &Path, nodes: u32) -> Result<Site> {
+        let (folder, ports) = (disk::scratch(within)?, reserve_ports(nodes)?);
         let plan = ClusterPlan {
-            nodes: 1,
+            nodes,
+            base_port: ports.base(),
             ..ClusterPlan::default()
         };
-        let nodes = make_cluster(&folder.path().join("cluster"), &plan)?;
-        let mut config = Config::read(&nodes[0].join(CONFIG_FILE))?;
-        config.listen.kafka.set_port(0);
-        config.listen.peer.set_port(0);
-        config.listen.metrics.set_port(0);
+        let homes = make_cluster(&folder.path().join("cluster"), &plan)?;
+        let start = |home: &PathBuf| Ok(Node::start(Config::read(&home.join(CONFIG_FILE))?)?);
         Ok(Site {
-            node: Node::start(config)?,
+            nodes: homes.iter().map(start).collect::<Result<_>>()?,
+            _ports: ports,
             _folder: folder,
         })
     }
 }
 
-/// Tasks that were told to end hold the node a little longer, and it would make files while its folder goes.
+/// Tasks that were told to end hold a node a little longer, and it would make files while its folder goes.
 impl Drop for Site {
     fn drop(&mut self) {
-        // Had it failed while it counted, an append has said so.
-        let _ = self.node.abort();
+        for node in &self.nodes {
+            // Had it failed while it counted, a call has said so.
+            let _ = node.abort();
+        }
     }
 }
 

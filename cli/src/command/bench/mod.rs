@@ -6,6 +6,7 @@ mod compare;
 mod conditions;
 mod embedded;
 mod end_to_end;
+mod follow;
 mod limits;
 mod mixed;
 mod pipeline;
@@ -68,6 +69,11 @@ enum Action {
   highwater bench embedded --dir /var/lib
   highwater bench embedded --tasks 256 --record-bytes 1024 --partitions 4")]
     Embedded(embedded::Arguments),
+    /// Append at a fixed rate to three nodes in this process, and follow the log at each of them.
+    #[command(after_help = "Examples:
+  highwater bench follow --dir /var/lib
+  highwater bench follow --rate 10000 --seconds 30")]
+    Follow(follow::Arguments),
     /// Send random records as fast as they are acknowledged, or at a fixed rate.
     #[command(after_help = "Examples:
   highwater bench produce --partitions 6 --record-bytes 1024 --seconds 30
@@ -299,6 +305,7 @@ impl Arguments {
             Action::Limits(arguments) => arguments.run(printer),
             Action::Cluster(arguments) => interruptible(arguments.run(printer)),
             Action::Embedded(arguments) => interruptible(arguments.run(printer)),
+            Action::Follow(arguments) => interruptible(arguments.run(printer)),
             Action::Produce(arguments) => interruptible(arguments.run(printer)),
             Action::EndToEnd(arguments) => interruptible(arguments.run(printer)),
             Action::Mixed(arguments) => interruptible(arguments.run(printer)),

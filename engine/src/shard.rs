@@ -597,6 +597,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.producers.make_room(states.collect());
     }
 
+    /// Behind the frames of partitions, whose appends are not to wait for responses.
     fn put_out_service(&mut self) {
         while let Some(output) = self.service.poll_output() {
             match output {
@@ -608,6 +609,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 ServiceOutput::Failed { reason } => self.fail(&reason),
             }
         }
+        self.finish_frames();
     }
 }
 

@@ -268,6 +268,10 @@ impl<S: Storage, V: Service> Shard<S, V> {
             } = send;
             self.links.push(to, session, lane, &section);
         }
+        self.finish_frames();
+    }
+
+    pub(super) fn finish_frames(&mut self) {
         self.links.finish(|frame| {
             self.counters.frames_sent += 1;
             self.outputs.push_back(frame);

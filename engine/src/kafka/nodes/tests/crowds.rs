@@ -147,3 +147,21 @@ fn topics_that_are_made_one_by_one_wait_for_no_beat_at_any_node() {
         assert!(took < Duration::from_millis(75), "{number}: {took:?}");
     }
 }
+
+/// Here all shards take turns all the time. A real one sleeps until its next beat.
+#[test]
+fn a_command_is_forwarded_in_the_turn_in_which_it_comes() {
+    let mut nodes = three_of(1);
+    let follows = |node: &Node| !node.shards[0].status(CONTROLLER).unwrap().is_leader;
+    let (&id, _) = nodes.nodes.iter().find(|(_, it)| follows(it)).unwrap();
+    let topic = CreatableTopic::default().with_name(name("forwarded"));
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+    let client = nodes.connect(id.0, 0);
+    nodes.send(client, &request, 7);
+    let now = nodes.clock();
+    let shard = &mut nodes.nodes.get_mut(&id).unwrap().shards[0];
+    shard.turn(now);
+    let names_it = |chunk: &Buffer| chunk.windows(9).any(|it| it == b"forwarded");
+    let has_it = |it| matches!(it, Output::PeerFrame { chunks, .. } if chunks.iter().any(names_it));
+    assert!(std::iter::from_fn(|| shard.poll_output()).any(has_it));
+}

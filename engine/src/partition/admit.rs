@@ -63,14 +63,13 @@ impl Partition {
         env.effects.done.push((origin, Err(error)));
     }
 
-    /// Proposes what is queued, as far as there is room. Whether consensus was told anything.
-    pub(super) fn admit_queued<S: Storage>(&mut self, env: &mut Env<'_, S>) -> bool {
-        let mut acted = false;
+    /// Proposes what is queued, as far as there is room.
+    pub(super) fn admit_queued<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         while let Some(mut queued) = self.queued.pop_front() {
             let bytes = queued.what.bytes();
             match self.admit(env, &mut queued) {
-                Ok(Admitted::Proposed) => (acted, self.stalled_since) = (true, None),
-                Ok(Admitted::Answered) => acted = true,
+                Ok(Admitted::Proposed) => self.stalled_since = None,
+                Ok(Admitted::Answered) => {}
                 Ok(Admitted::NoRoom) => {
                     let now = env.now.monotonic;
                     if now < *self.stalled_since.get_or_insert(now) + STALL_MAX {
@@ -85,7 +84,6 @@ impl Partition {
             self.queued_bytes -= bytes;
         }
         shrink_if_sparse(&mut self.queued);
-        acted
     }
 
     fn admit<S: Storage>(

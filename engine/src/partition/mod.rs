@@ -322,11 +322,10 @@ impl Partition {
         self.arriving = VecDeque::new();
         self.bases.clear();
         self.note_backlog(env);
-        if self.admit_queued(env) {
-            self.apply_outputs(env);
-            assert!(self.arriving.is_empty(), "what was proposed is put out");
-        }
         self.release_held(env);
+        self.admit_queued(env);
+        self.apply_outputs(env);
+        assert!(self.arriving.is_empty(), "what was proposed is put out");
         self.replicate(env);
         // What consensus wanted of them it has sent by now.
         self.chunks.clear();

@@ -149,13 +149,8 @@ impl Partition {
         if self.was_never_led() {
             return;
         }
-        let held = std::mem::take(&mut self.waiting.held);
-        let released = !held.is_empty();
-        for (origin, op, _) in held {
+        for (origin, op, _) in std::mem::take(&mut self.waiting.held) {
             self.handle_op(env, origin, op);
-        }
-        if released && self.admit_queued(env) {
-            self.apply_outputs(env);
         }
     }
 

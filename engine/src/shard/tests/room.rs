@@ -78,6 +78,19 @@ fn f23_a_full_leader_hands_over_and_leads_again_when_there_is_room() {
 }
 
 #[test]
+fn f23_a_full_leaders_offer_leaves_with_the_refusal_that_brings_it_about() {
+    let mut cluster = filled(&[1], ONLY_TO_FOLLOW);
+    let has_offered = (0..20).any(|_| {
+        cluster.run(SECOND / 10);
+        cluster.submit(1, record());
+        cluster.report(1).partitions.full_disk_handovers > 0
+    });
+    assert!(has_offered);
+    let elections = |number| cluster.report(number).partitions.elections;
+    assert_eq!(elections(2) + elections(3), 1);
+}
+
+#[test]
 fn f23_leadership_finds_the_one_that_has_room() {
     for (full, free) in [(2, 3), (3, 2)] {
         let mut cluster = filled(&[1, full], ONLY_TO_FOLLOW);

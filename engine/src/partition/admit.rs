@@ -86,6 +86,15 @@ impl Partition {
         shrink_if_sparse(&mut self.queued);
     }
 
+    /// When what is queued has waited for long enough: for a successor, or for room.
+    pub(super) fn next_refusal(&self) -> Option<Duration> {
+        let since = self.stalled_since.filter(|_| !self.queued.is_empty())?;
+        Some(match self.is_leader() {
+            true => since + STALL_MAX,
+            false => self.successor_due,
+        })
+    }
+
     fn admit<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,

@@ -295,6 +295,7 @@ impl Partition {
             round,
             backlog,
             way,
+            self.next_refusal(),
         ]
         .into_iter()
         .flatten()

@@ -452,6 +452,21 @@ fn what_comes_while_nobody_takes_over_is_appended_after_all() {
 }
 
 #[test]
+fn what_waits_for_a_successor_that_is_lost_is_refused_on_time() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.push(1, Op::Transfer { to: None });
+    let waits = cluster.push(1, produce("a"));
+    cluster.run_until(|cluster| cluster.status(1).leader.is_none());
+    cluster.cut(1);
+    cluster.run(SECOND / 100 * 295);
+    assert_eq!(cluster.answer(waits), None);
+    cluster.run(SECOND / 100 * 5);
+    let answer = cluster.answer(waits);
+    assert!(matches!(answer, Some(Err(OpError::NotLeader { .. }))));
+}
+
+#[test]
 fn who_takes_over_is_there_to_do_so() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);

@@ -38,7 +38,7 @@ use rustc_hash::FxHashMap;
 use crate::counters::{ShardCounters, ShardGauges, ShardReport, count};
 use crate::io::{Input, Now, Output, Turn};
 use crate::memory::scarce;
-use crate::ops::{CONTROLLER, GroupId, OpId, OpQueue, ReplicaStatus};
+use crate::ops::{GroupId, OpId, OpQueue, ReplicaStatus};
 use crate::partition::{Backlogs, Effects, Env, Origin, Partition, Restored};
 use crate::producer_state::ProducerCount;
 use crate::service::{Service, ServiceOutput};
@@ -84,8 +84,6 @@ pub struct Shard<S: Storage, V: Service> {
     led: BTreeSet<GroupId>,
     timeouts: Timeouts,
     links: Links,
-    /// What each peer was last told out of turn, while the controller was led here.
-    controller_commits_told: BTreeMap<consensus::NodeId, consensus::LogIndex>,
     windows: Windows,
     backlogs: Backlogs,
     kept: Kept,
@@ -131,7 +129,6 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let mut wall_clock = WallClock::new(now, config.last_known_wall_ms);
         let now = wall_clock.look(now);
         let mut shard = Shard {
-            controller_commits_told: BTreeMap::new(),
             links: Links::new(&config),
             windows: Windows::new(config.peer_window_bytes),
             backlogs: Backlogs::new(config.backlog_bytes),
@@ -506,12 +503,10 @@ impl<S: Storage, V: Service> Shard<S, V> {
         }
         let groups = std::mem::take(&mut self.effects.beats);
         self.send_beats_for_reads(&groups);
+        self.tell_commits();
     }
 
     fn note_stepped(&mut self, now: Now, group: GroupId) {
-        if group == CONTROLLER {
-            self.tell_controller_commits();
-        }
         let mut due = None;
         let mut is_led = false;
         if let Some(partition) = self.partitions.get_mut(&group) {

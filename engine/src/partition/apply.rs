@@ -303,6 +303,7 @@ impl Partition {
         }
         self.restart_making_way();
         self.round = Round::default();
+        self.awaited = None;
         self.succession = Succession::at(self.positions.end_offset());
         self.refusals = Refusals::None;
         self.stalled_since = None;

@@ -7,6 +7,7 @@
 
 mod admit;
 mod apply;
+mod awaited;
 mod backlog;
 mod beats;
 mod dormant;
@@ -49,6 +50,7 @@ pub(crate) use restore::Restored;
 pub use restore::condense;
 pub use state::{GroupState, GroupStateError};
 
+use awaited::Awaited;
 use backlog::Backlog;
 use preferred::GivingBack;
 use producers::Producers;
@@ -97,6 +99,8 @@ pub(crate) struct Effects {
     pub(crate) leaders: Vec<LeaderHint>,
     /// Groups whose rows are to be sent without waiting for the interval.
     pub(crate) beats: Vec<GroupId>,
+    /// The same for single followers, which [wait for a commit](awaited).
+    pub(crate) commits: BTreeMap<NodeId, Vec<GroupId>>,
     /// State of a group's owner that came with a base.
     pub(crate) restored: Vec<(GroupId, LogIndex, Buffer)>,
     /// What partitions have done, in numbers; never taken.
@@ -109,6 +113,7 @@ impl Effects {
         self.done.is_empty()
             && self.leaders.is_empty()
             && self.beats.is_empty()
+            && self.commits.is_empty()
             && self.restored.is_empty()
     }
 }
@@ -159,6 +164,8 @@ pub(crate) struct Partition {
     too_large: Option<Box<(Offset, usize)>>,
     senders: BTreeMap<(NodeId, Lane), SendQueue>,
     round: Round,
+    /// Boxed, as nobody waits at most followers.
+    awaited: Option<Box<Awaited>>,
     /// What was read for a follower far behind, until consensus has said what of it to send.
     chunks: BTreeMap<NodeId, Vec<log::Entry>>,
     /// Where the next proposal of this step begins, if there was one.
@@ -216,6 +223,7 @@ impl Partition {
             too_large: None,
             senders: BTreeMap::new(),
             round: Round::default(),
+            awaited: None,
             chunks: BTreeMap::new(),
             admitted_end: None,
             closed: restored.closed,
@@ -237,11 +245,6 @@ impl Partition {
 
     pub(crate) fn producers_mut(&mut self) -> &mut Producers {
         &mut self.producers
-    }
-
-    /// Up to where `peer` has what is committed, if this replica leads.
-    pub(crate) fn committed_on(&self, peer: NodeId) -> Option<LogIndex> {
-        Some(self.raft.match_index(peer)?.min(self.raft.commit_index()))
     }
 
     /// Who leads, as far as this replica knows.
@@ -328,6 +331,8 @@ impl Partition {
         self.apply_outputs(env);
         assert!(self.arriving.is_empty(), "what was proposed is put out");
         self.replicate(env);
+        self.name_awaited(env.effects);
+        self.tell_awaited(env.effects);
         // What consensus wanted of them it has sent by now.
         self.chunks.clear();
         if self.is_frozen() {
@@ -377,6 +382,7 @@ impl Partition {
                 self.bases.insert(before, base);
                 message
             }
+            Section::Awaited { index, .. } => return self.handle_awaited(from, index),
             Section::Beats(_)
             | Section::BeatAnswers(_)
             | Section::Repeat(_)

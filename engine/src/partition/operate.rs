@@ -79,6 +79,8 @@ impl Partition {
             env.effects.done.push((origin, Ok(Outcome::Moved)));
         } else if let Err(error) = self.waiting.offsets.watch(above, origin) {
             env.effects.done.push((origin, Err(error)));
+        } else {
+            self.name_awaited(env.effects);
         }
     }
 

@@ -90,6 +90,11 @@ impl Waiting {
         self.uncommitted.len() >= WAITING_MAX
     }
 
+    /// Whether anybody waits for the next commit, whatever it holds.
+    pub(super) fn is_watched(&self) -> bool {
+        !self.offsets.is_empty() || !self.indexes.is_empty()
+    }
+
     /// `outcome` is the answer once everything up to `last` is committed.
     pub(super) fn await_commit(
         &mut self,

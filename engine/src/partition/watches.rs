@@ -26,6 +26,10 @@ impl<P: Copy + Ord> Watches<P> {
         Ok(())
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.points.is_empty()
+    }
+
     /// Takes those whose point lies below `reached`.
     pub(super) fn take_passed(&mut self, reached: P) -> impl Iterator<Item = Origin> + '_ {
         std::iter::from_fn(move || {

@@ -10,12 +10,12 @@ use highwater_log::{
 use highwater_record::{BatchHeader, Buffer, LeaderEpoch, Offset, crc32c};
 
 use super::wire::{
-    FLAG_HAS_PULSE, FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, Reader, TOO_LONG, TOO_SHORT, VERSION,
-    outcome, tag, width,
+    FLAG_HAS_PULSE, FLAG_KNOWS_AWAITED, FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, Reader, TOO_LONG,
+    TOO_SHORT, VERSION, outcome, tag, width,
 };
 use super::{
-    BeatAnswers, BeatRepeat, Beats, FRAME_HEADER_BYTES_MAX, FrameError, RepeatAnswer, Route,
-    SECTIONS_MAX, Section,
+    BeatAnswers, BeatRepeat, Beats, FRAME_HEADER_BYTES_MAX, FrameError, Knowledge, RepeatAnswer,
+    Route, SECTIONS_MAX, Section,
 };
 use crate::io::LeaderHint;
 use crate::ops::GroupId;
@@ -26,9 +26,8 @@ use crate::positions;
 pub struct Frame {
     /// The sender's shard.
     pub from_shard: u16,
-    /// Whether the sender knows beats that are [kept](super::Beats::is_kept), and what repeats
-    /// them.
-    pub knows_repeats: bool,
+    /// What the sender may be sent.
+    pub knows: Knowledge,
     /// Whether the sender sends a frame at every beat, so that its silence means something.
     pub has_pulse: bool,
     /// What it says, in order.
@@ -73,7 +72,10 @@ pub fn decode(bytes: &Buffer, route: &Route) -> Result<Frame, FrameError> {
     }
     Ok(Frame {
         from_shard,
-        knows_repeats: flags & FLAG_KNOWS_REPEATS != 0,
+        knows: Knowledge {
+            repeats: flags & FLAG_KNOWS_REPEATS != 0,
+            awaited: flags & FLAG_KNOWS_AWAITED != 0,
+        },
         has_pulse: flags & FLAG_HAS_PULSE != 0,
         sections,
     })
@@ -162,6 +164,10 @@ impl Decoder<'_> {
             tag::LOG_START => Ok(Section::LogStart {
                 group: GroupId(self.reader.u64()?),
                 offset: self.offset()?,
+            }),
+            tag::AWAITED => Ok(Section::Awaited {
+                group: GroupId(self.reader.u64()?),
+                index: self.index()?,
             }),
             tag::WANTED => self.wanted(),
             tag::SUPPLY => self.supply(),

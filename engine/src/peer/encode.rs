@@ -5,7 +5,8 @@ use highwater_log::{Base, Entry, EntryKind, Position};
 use highwater_record::{Buffer, crc32c};
 
 use super::wire::{
-    FLAG_HAS_PULSE, FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, VERSION, outcome, tag, width,
+    FLAG_HAS_PULSE, FLAG_KNOWS_AWAITED, FLAG_KNOWS_REPEATS, HEADER_BYTES, MAGIC, VERSION, outcome,
+    tag, width,
 };
 use super::{
     BeatAnswers, BeatRepeat, Beats, FRAME_BYTES_TARGET, FRAME_HEADER_BYTES_MAX, RepeatAnswer,
@@ -89,6 +90,11 @@ impl FrameBuilder {
                 self.headers.put_u64(group.0);
                 self.headers.put_u64(offset.0);
             }
+            Section::Awaited { group, index } => {
+                self.headers.put_u8(tag::AWAITED);
+                self.headers.put_u64(group.0);
+                self.headers.put_u64(index.0);
+            }
             Section::Wanted {
                 group,
                 from,
@@ -135,7 +141,7 @@ impl FrameBuilder {
         front.put_u32(0);
         front.put(&MAGIC);
         front.put_u16(VERSION);
-        front.put_u16(FLAG_KNOWS_REPEATS | FLAG_HAS_PULSE);
+        front.put_u16(FLAG_KNOWS_REPEATS | FLAG_HAS_PULSE | FLAG_KNOWS_AWAITED);
         front.put_count(headers_len);
         front.put(&route.cluster.0);
         front.put_u32(route.from.0);

@@ -53,6 +53,15 @@ pub struct Route {
     pub session: Session,
 }
 
+/// Which sections a node says that it knows, of those that earlier releases do not. It is sent no others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Knowledge {
+    /// Beats that are [kept](Beats::is_kept), and what repeats them.
+    pub repeats: bool,
+    /// [`Section::Awaited`].
+    pub awaited: bool,
+}
+
 /// A part of a frame.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Section {
@@ -98,6 +107,13 @@ pub enum Section {
         /// The first offset that is kept.
         offset: Offset,
     },
+    /// Somebody waits at the sender, a follower: it asks for a beat as soon as an entry is committed.
+    Awaited {
+        /// Which group.
+        group: GroupId,
+        /// The last entry that it has synced.
+        index: LogIndex,
+    },
     /// The sender has a hole in its log, and asks for what is missing.
     Wanted {
         /// Which group.
@@ -136,7 +152,7 @@ pub struct Beats {
     /// with several shards hands each of them its part.
     pub places: Vec<u32>,
     /// Whether the receiver is to keep the rows that it confirms, since a [`BeatRepeat`] may come
-    /// to stand for them. Only for who has said that it knows those ([`Frame::knows_repeats`]).
+    /// to stand for them. Only for who has said that it knows those ([`Knowledge::repeats`]).
     pub is_kept: bool,
 }
 
@@ -191,6 +207,7 @@ impl Section {
             | Section::Append { group, .. }
             | Section::Base { group, .. }
             | Section::LogStart { group, .. }
+            | Section::Awaited { group, .. }
             | Section::Wanted { group, .. }
             | Section::Supply { group, .. } => Some(*group),
             Section::Beats(_)

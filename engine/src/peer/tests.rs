@@ -215,6 +215,10 @@ fn all_sections() -> Vec<Section> {
             epoch: LeaderEpoch::new(5).unwrap(),
             leader: NodeId(2),
         }]),
+        Section::Awaited {
+            group: GROUP,
+            index: LogIndex(78),
+        },
         Section::LogStart {
             group: GROUP,
             offset: Offset(77),
@@ -267,7 +271,7 @@ fn every_section_comes_out_as_it_went_in() {
     let sections = all_sections();
     let frame = read(frame_of(&sections)).unwrap();
     assert_eq!(frame.from_shard, 6);
-    assert!(frame.knows_repeats);
+    assert!(frame.knows.repeats && frame.knows.awaited);
     assert_eq!(frame.sections, sections);
 }
 
@@ -280,7 +284,7 @@ fn the_bytes_are_those_of_the_format() {
     });
     let frame = frame_of(&[vote]);
     let mut expected = b"HWPF".to_vec();
-    expected.extend_from_slice(&[1, 0, 3, 0]);
+    expected.extend_from_slice(&[1, 0, 7, 0]);
     expected.extend_from_slice(&[96 + 26, 0, 0, 0]);
     expected.extend_from_slice(&[1; 16]);
     expected.extend_from_slice(&[2, 0, 0, 0, 3, 0, 0, 0]);
@@ -322,7 +326,7 @@ fn who_does_not_say_that_it_knows_repeated_beats_is_taken_not_to() {
     frame[10] = 0;
     reseal(&mut frame);
     let frame = read(frame).unwrap();
-    assert!(!frame.knows_repeats && !frame.has_pulse);
+    assert!(!frame.knows.repeats && !frame.knows.awaited && !frame.has_pulse);
 }
 
 #[test]

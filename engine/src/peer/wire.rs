@@ -11,6 +11,8 @@ pub(super) const VERSION: u16 = 1;
 pub(super) const FLAG_KNOWS_REPEATS: u16 = 1;
 /// In the same flags: the sender sends a frame at every beat, though it may have nothing to say.
 pub(super) const FLAG_HAS_PULSE: u16 = 2;
+/// In the same flags: the sender knows [`tag::AWAITED`].
+pub(super) const FLAG_KNOWS_AWAITED: u16 = 4;
 /// Bytes before the first section.
 pub(super) const HEADER_BYTES: usize = 96;
 
@@ -34,6 +36,7 @@ pub(super) mod tag {
     pub(crate) const REPEAT: u8 = 16;
     pub(crate) const REPEAT_ANSWER: u8 = 17;
     pub(crate) const LOG_START: u8 = 18;
+    pub(crate) const AWAITED: u8 = 19;
 }
 
 /// What came of an append.

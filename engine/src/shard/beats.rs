@@ -35,7 +35,7 @@ use super::kept::KeptRow;
 use super::links::RoundKind;
 use super::standing::{PartId, Sending};
 use crate::io::Now;
-use crate::ops::{CONTROLLER, GroupId};
+use crate::ops::GroupId;
 use crate::partition::KeptId;
 use crate::peer::{BeatAnswers, BeatRepeat, Beats, RepeatAnswer, Section};
 use crate::service::Service;
@@ -77,15 +77,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
         }
     }
 
-    /// Tells the controller's followers of its commits at once. A node answers a command only when it has
-    /// applied it, and no later append may come to tell it: each would take an interval.
-    pub(super) fn tell_controller_commits(&mut self) {
-        for (to, _) in self.links.peers() {
-            let controller = self.partitions.get(&CONTROLLER);
-            if let Some(commit) = controller.and_then(|it| it.committed_on(to))
-                && self.controller_commits_told.insert(to, commit) != Some(commit)
-            {
-                self.send_rows(to, &[CONTROLLER], RoundKind::ForReads);
+    /// Sends beats to the followers at which somebody waits for what has been committed.
+    pub(super) fn tell_commits(&mut self) {
+        while let Some((to, groups)) = self.effects.commits.pop_first() {
+            for groups in groups.chunks(ROWS_MAX) {
+                self.send_rows(to, groups, RoundKind::ForReads);
             }
         }
     }

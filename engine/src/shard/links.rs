@@ -11,7 +11,7 @@ use super::pulse::Pulse;
 use super::standing::{PartId, Standing};
 use crate::io::Output;
 use crate::ops::GroupId;
-use crate::peer::{FrameBuilder, Route, Section};
+use crate::peer::{FrameBuilder, Knowledge, Route, Section};
 use crate::service::Reach;
 
 /// How many rounds of regular beats to a peer may be unanswered before the oldest is forgotten.
@@ -37,6 +37,7 @@ pub(super) struct Link {
     /// The same of rounds for reads.
     rounds_for_reads: VecDeque<Round>,
     standing: Standing,
+    knows_awaited: bool,
     pulse: Pulse,
     /// Of each of the [`LANES`], if a frame goes by it at the end of this turn.
     lanes: [Option<LaneOut>; LANES.len()],
@@ -115,6 +116,7 @@ impl Links {
             rounds: VecDeque::new(),
             rounds_for_reads: VecDeque::new(),
             standing: Standing::default(),
+            knows_awaited: false,
             pulse: Pulse::new(&self.timing),
             lanes: Default::default(),
         };
@@ -149,12 +151,23 @@ impl Links {
         })
     }
 
-    /// Adds a section to the frame for `to`, if its session is still up.
+    /// What a frame of the peer has said that it knows.
+    pub(super) fn note_knowledge(&mut self, from: NodeId, session: Session, knows: Knowledge) {
+        if let Some(link) = self.by_node.get_mut(&from)
+            && link.session == session
+        {
+            link.standing.knows_repeats = knows.repeats;
+            link.knows_awaited = knows.awaited;
+        }
+    }
+
+    /// Adds a section to the frame for `to`, if its session is still up and it can read that.
     pub(super) fn push(&mut self, to: NodeId, session: Session, lane: Lane, section: &Section) {
         let Some(link) = self.by_node.get_mut(&to) else {
             return;
         };
-        if link.session != session {
+        let is_unknown = matches!(section, Section::Awaited { .. }) && !link.knows_awaited;
+        if link.session != session || is_unknown {
             return;
         }
         let route = Route {
@@ -314,8 +327,7 @@ mod tests {
     use super::*;
     use crate::io::ShardId;
 
-    #[test]
-    fn however_many_rounds_leave_for_reads_the_regular_ones_are_remembered() {
+    fn linked() -> (Links, NodeId) {
         let mut links = Links::new(&ShardConfig {
             cluster: ClusterId([9; 16]),
             node: NodeId(1),
@@ -331,6 +343,27 @@ mod tests {
         });
         let peer = NodeId(2);
         links.up(Duration::ZERO, peer, Session(1), Incarnation([2; 16]));
+        (links, peer)
+    }
+
+    /// It would drop the whole frame, and the acknowledgements in it.
+    #[test]
+    fn a_leader_of_an_earlier_release_is_not_told_what_is_awaited() {
+        for awaited in [false, true] {
+            let (mut links, peer) = linked();
+            let (group, index, repeats) = (GroupId(1), LogIndex(2), true);
+            links.note_knowledge(peer, Session(1), Knowledge { repeats, awaited });
+            let section = Section::Awaited { group, index };
+            links.push(peer, Session(1), Lane::Control, &section);
+            let mut is_sent = false;
+            links.finish(|_| is_sent = true);
+            assert_eq!(is_sent, awaited);
+        }
+    }
+
+    #[test]
+    fn however_many_rounds_leave_for_reads_the_regular_ones_are_remembered() {
+        let (mut links, peer) = linked();
         let row = BeatRow {
             term: Term::ZERO,
             last: LogIndex::ZERO,

@@ -87,7 +87,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 return;
             }
         };
-        self.note_knowledge(from, session, frame.knows_repeats);
+        self.links.note_knowledge(from, session, frame.knows);
         if let Some(reach) = self.links.hear(from, frame.has_pulse) {
             self.tell_reach(now, from, reach);
         }
@@ -105,7 +105,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 from,
                 from_shard: frame.from_shard,
                 session,
-                knows_repeats: frame.knows_repeats,
+                knows: frame.knows,
                 sections,
             };
             self.outputs.push_back(Output::ToShard { to, message });
@@ -129,15 +129,6 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 reach,
             };
             self.outputs.push_back(Output::ToShard { to, message });
-        }
-    }
-
-    /// What a frame of the peer has said that it knows.
-    pub(super) fn note_knowledge(&mut self, from: NodeId, session: Session, knows_repeats: bool) {
-        if self.links.session(from) == Some(session)
-            && let Some(standing) = self.links.standing(from)
-        {
-            standing.knows_repeats = knows_repeats;
         }
     }
 
@@ -286,6 +277,7 @@ fn split(section: Section, shards: u16, hand_to: &mut impl FnMut(ShardId, Sectio
         | Section::Append { group, .. }
         | Section::Base { group, .. }
         | Section::LogStart { group, .. }
+        | Section::Awaited { group, .. }
         | Section::Wanted { group, .. }
         | Section::Supply { group, .. } => hand_to(ShardId::of_group(group, shards), section),
         Section::BeatAnswers(BeatAnswers { to_shard, .. })

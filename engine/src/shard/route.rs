@@ -127,10 +127,10 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 from,
                 from_shard,
                 session,
-                knows_repeats,
+                knows,
                 sections,
             } => {
-                self.note_knowledge(from, session, knows_repeats);
+                self.links.note_knowledge(from, session, knows);
                 for section in sections {
                     self.section(now, from, from_shard, session, section);
                 }

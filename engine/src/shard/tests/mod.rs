@@ -1,6 +1,7 @@
 //! Shards over instant disks, their frames carried by hand: what each operation answers, and
 //! when.
 
+mod awaited;
 mod backlog;
 mod cluster;
 mod counters;

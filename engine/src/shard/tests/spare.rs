@@ -13,7 +13,7 @@ fn interval() -> Duration {
 }
 
 /// Turns enough for all that needs no time.
-fn at_once(cluster: &mut Cluster) {
+pub(super) fn at_once(cluster: &mut Cluster) {
     for _ in 0..20 {
         cluster.round();
     }
@@ -24,7 +24,7 @@ fn pass(cluster: &mut Cluster, time: Duration) {
     at_once(cluster);
 }
 
-fn ask(cluster: &mut Cluster, leader: u32, op: Op) -> Ticket {
+pub(super) fn ask(cluster: &mut Cluster, leader: u32, op: Op) -> Ticket {
     let ticket = cluster.push(leader, op);
     at_once(cluster);
     ticket

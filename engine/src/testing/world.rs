@@ -11,6 +11,7 @@ mod hindrance;
 mod nodes;
 mod observe;
 mod report;
+mod rest;
 mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,6 +119,8 @@ struct Running {
     seen: Vec<(GroupId, Option<ReplicaStatus>)>,
     /// When the last message to it from another shard arrives: they keep their order.
     crossed: Duration,
+    /// Until when, by its own clock, only its disk can call for a turn.
+    rests_until: Duration,
 }
 
 type SimShard = Shard<SimStorage, KafkaService>;
@@ -137,6 +140,8 @@ pub struct World {
     client_rng: Rng,
     /// Chance of when disks are looked at, which changes nothing else.
     durable_rng: Rng,
+    /// Chance of when a shard is woken for no reason.
+    rest_rng: Rng,
     clients: Vec<Seated>,
     last_value: u64,
     /// How many records producers know to be acknowledged.
@@ -187,6 +192,7 @@ impl World {
             rng: stream(plan.seed, "world"),
             client_rng: stream(plan.seed, "clients"),
             durable_rng: stream(plan.seed, "durable"),
+            rest_rng: stream(plan.seed, "rest"),
             now: Duration::ZERO,
             agenda: Agenda::default(),
             turns: Turns::default(),
@@ -507,6 +513,7 @@ impl World {
     fn input(&mut self, to: Place, input: Input) {
         if let Some(running) = self.running(to) {
             running.shard.push(input);
+            running.rests_until = Duration::ZERO;
             self.wake(to, self.now);
         }
     }
@@ -535,6 +542,7 @@ impl World {
     }
 
     fn turn(&mut self, at: Place) -> Result<(), Violation> {
+        let is_disturbed = self.disturb(at);
         let node = self.nodes.get_mut(&at.node).expect("nodes stay");
         let now = node.clock.at(self.now);
         node.disk.set_now(at.shard, self.now);
@@ -544,6 +552,13 @@ impl World {
         while let Some(output) = running.shard.poll_output() {
             outputs.push(output);
         }
+        if is_disturbed {
+            rest::judge(at, &outputs)?;
+        }
+        running.rests_until = turn
+            .next_deadline
+            .filter(|_| !turn.more)
+            .unwrap_or_default();
         let deadline = turn.next_deadline.map(|due| node.clock.when(due));
         let due = [deadline, node.disk.next_due(at.shard)];
         let due = due.into_iter().flatten().min();
@@ -560,6 +575,7 @@ impl World {
             self.wake(at, self.now + Duration::from_micros(1));
         } else if let Some(due) = due {
             self.wake(at, due.max(self.now + Duration::from_nanos(1)));
+            self.note_rest(at, due);
         }
         Ok(())
     }

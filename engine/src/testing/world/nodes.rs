@@ -62,6 +62,7 @@ impl World {
                 budget,
                 seen: Vec::new(),
                 crossed: Duration::ZERO,
+                rests_until: Duration::ZERO,
             });
         }
         self.trace.note(self.now, || {

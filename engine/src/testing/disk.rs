@@ -14,7 +14,7 @@ use highwater_record::{Budget, BufferPool};
 
 use super::plan::{Plan, stream};
 use super::world::{CLUSTER, EPOCH_MS, incarnation_of};
-use crate::{GroupId, LogIndex, NodeId, ShardId, positions};
+use crate::{GroupId, NodeId, ShardId};
 
 /// The storage that simulated shards run on.
 pub(crate) type SimStorage = FaultyStorage;
@@ -186,12 +186,12 @@ impl Disk {
         Ok(opened)
     }
 
-    /// Up to where the log of each group would go if the power were cut now, and nothing of what
+    /// What would be left of each group if the power were cut now, and nothing of what
     /// is pending survived; nothing if something is damaged.
-    pub(super) fn durable_ends(
+    pub(super) fn durable_groups(
         &self,
         shards: u16,
-    ) -> Result<Option<BTreeMap<GroupId, LogIndex>>, OpenError> {
+    ) -> Result<Option<BTreeMap<GroupId, RecoveredGroup>>, OpenError> {
         let mut image = Disk {
             disk: self.disk.fork(),
             faults: Faults::default(),
@@ -209,8 +209,7 @@ impl Disk {
             return Ok(None);
         }
         let groups = opened.stores.into_iter().flat_map(|(_, groups)| groups);
-        let end = |it: RecoveredGroup| (it.group, positions::index_from_log(it.last.index));
-        Ok(Some(groups.map(end).collect()))
+        Ok(Some(groups.map(|it| (it.group, it)).collect()))
     }
 
     fn storage(&mut self, now: Duration) -> SimStorage {

@@ -57,6 +57,10 @@ pub enum Mutant {
     LostRowsRepeated,
     /// A leader whose rows nobody confirms any more does not look whether it is heard.
     UnheardLeaderUnwatched,
+    /// A service's messages for other nodes wait for the next turn.
+    MessagesLeftBehind,
+    /// A command that needs no record is answered by the state that is here, however old.
+    AnswerWithoutReadPoint,
 }
 
 #[cfg(any(test, feature = "mutants"))]

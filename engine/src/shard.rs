@@ -604,7 +604,9 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 ServiceOutput::Failed { reason } => self.fail(&reason),
             }
         }
-        self.finish_frames();
+        if !mutant!(MessagesLeftBehind) {
+            self.finish_frames();
+        }
     }
 }
 

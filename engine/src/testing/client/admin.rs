@@ -137,10 +137,10 @@ impl Admin {
                 let told = the(answer.topics.first(), "CreateTopics names its topic")?;
                 self.told_created(scene, &topic, ErrorCode::from_code(told.error_code))
             }
-            Doing::Delete(_) => {
+            Doing::Delete(topic) => {
                 let answer = read::<DeleteTopicsRequest>(DELETE_VERSION, answer)?;
                 let told = the(answer.responses.first(), "DeleteTopics names its topic")?;
-                self.told_deleted(scene, ErrorCode::from_code(told.error_code))
+                self.told_deleted(scene, &topic, ErrorCode::from_code(told.error_code))
             }
         }
     }
@@ -170,14 +170,22 @@ impl Admin {
         Ok(())
     }
 
-    fn told_deleted(&mut self, scene: &mut Scene<'_>, code: ErrorCode) -> Result<(), Violation> {
+    fn told_deleted(
+        &mut self,
+        scene: &mut Scene<'_>,
+        topic: &str,
+        code: ErrorCode,
+    ) -> Result<(), Violation> {
         match code {
             ErrorCode::None => scene.reached.hit("a topic is deleted"),
             ErrorCode::UnknownTopicOrPartition => scene.reached.hit("a topic was deleted unheard"),
             other => return is_to_be_repeated(scene, other),
         }
         self.doing = None;
-        Ok(())
+        let is_deleted = scene.deleted_topics.contains(topic);
+        demand(is_deleted, "a topic that is said to be gone is", || {
+            format!("{code:?} about {topic}")
+        })
     }
 }
 

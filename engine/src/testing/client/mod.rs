@@ -6,6 +6,7 @@ mod admin;
 mod consumer;
 mod producer;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -39,6 +40,8 @@ pub(super) struct Scene<'a> {
     pub(super) acked: &'a mut u64,
     /// The topic that is there for now, if topics come and go.
     pub(super) passing: &'a mut Option<Arc<str>>,
+    /// Those that the controller has really deleted, to judge answers by.
+    pub(super) deleted_topics: &'a BTreeSet<String>,
     /// Whether what is known of a producer may be lost, because its records are deleted.
     pub(super) forgets_producers: bool,
     /// The faults are over.

@@ -166,6 +166,10 @@ impl World {
         placements
             .deleted
             .extend(placements.groups.difference(&groups));
+        let topics = BTreeSet::from_iter(state.topics().map(|it| it.name().as_str().to_owned()));
+        let gone = placements.topics.difference(&topics);
+        placements.deleted_topics.extend(gone.cloned());
+        placements.topics = topics;
         (placements.applied, placements.groups) = (state.applied(), groups);
     }
 
@@ -233,13 +237,15 @@ impl World {
     }
 }
 
-/// The groups of partitions, as of the newest state of the controller that any node has had.
+/// Topics and their groups, as of the newest state of the controller that any node has had.
 #[derive(Debug, Default)]
 pub(super) struct Placements {
     applied: LogIndex,
     groups: BTreeSet<GroupId>,
     /// Those of deleted topics: some nodes may have removed them, and others not know it yet.
     pub(super) deleted: BTreeSet<GroupId>,
+    topics: BTreeSet<String>,
+    pub(super) deleted_topics: BTreeSet<String>,
 }
 
 fn controller_of(node: &Node) -> Option<&Controller> {

@@ -172,6 +172,7 @@ impl World {
             wall_ms: EPOCH_MS + i64::try_from(self.now.as_millis()).expect("short runs"),
             acked: &mut self.acked,
             passing: &mut self.passing,
+            deleted_topics: &self.placements.deleted_topics,
             forgets_producers: self.plan.forgets_producers(),
             calm: self.calm,
         };
@@ -364,6 +365,7 @@ impl World {
             wall_ms: EPOCH_MS + i64::try_from(self.now.as_millis()).expect("short runs"),
             acked: &mut self.acked,
             passing: &mut self.passing,
+            deleted_topics: &self.placements.deleted_topics,
             forgets_producers: self.plan.forgets_producers(),
             calm: self.calm,
         };

@@ -276,6 +276,12 @@ impl Lead {
                 (Op::Propose { body }, Proof::Record)
             }
             None if tasks.is_empty() => return,
+            None if mutant!(AnswerWithoutReadPoint) => {
+                for (task, answer) in &tasks {
+                    self.answer(task, answer, state.applied());
+                }
+                return;
+            }
             None => (Op::Barrier, Proof::StillLast(state.last_record())),
         };
         let phase = Phase::Asking(ops.submit(CONTROLLER, op));

@@ -13,6 +13,7 @@
 
 mod beats;
 mod config;
+mod early;
 mod groups;
 mod kept;
 mod links;
@@ -47,6 +48,7 @@ use crate::windows::Windows;
 
 pub use config::{ShardConfig, Timing};
 
+use early::EarlyPreVotes;
 use kept::Kept;
 use links::Links;
 use timeouts::Timeouts;
@@ -79,6 +81,7 @@ pub struct Shard<S: Storage, V: Service> {
     partitions: FxHashMap<GroupId, Box<Partition>>,
     /// Replicas on the disk whose create record has not been seen in this life yet.
     recovered: BTreeMap<GroupId, Restored>,
+    early: EarlyPreVotes,
     dirty: BTreeSet<GroupId>,
     /// The groups that are led here, as of when they were stepped last.
     led: BTreeSet<GroupId>,
@@ -137,6 +140,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             pool,
             partitions: FxHashMap::default(),
             recovered: BTreeMap::new(),
+            early: EarlyPreVotes::default(),
             dirty: BTreeSet::new(),
             led: BTreeSet::new(),
             timeouts: Timeouts::default(),

@@ -89,6 +89,10 @@ impl<S: Storage, V: Service> Shard<S, V> {
         for (node, session) in self.links.peers() {
             partition.handle_peer_up(now, node, session);
         }
+        if let Some((from, session, pre_vote)) = self.early.take(group) {
+            let (store, counters) = (&mut self.store, &mut self.counters);
+            partition.handle_section(store, now, from, session, pre_vote, counters);
+        }
         self.partitions.insert(group, Box::new(partition));
         self.dirty.insert(group);
         if let Some((at, state)) = owner {

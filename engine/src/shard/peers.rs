@@ -199,7 +199,10 @@ impl<S: Storage, V: Service> Shard<S, V> {
                         partition.handle_section(store, now, from, session, of_group, counters);
                         self.dirty.insert(group);
                     }
-                    None => self.counters.sections_ignored += 1,
+                    None => {
+                        let is_kept = self.early.keep(from, session, of_group);
+                        self.counters.sections_ignored += u64::from(!is_kept);
+                    }
                 }
             }
         }

@@ -230,7 +230,7 @@ impl Cluster {
         self.settle();
     }
 
-    fn host_group(&mut self, id: NodeId, group: GroupId) {
+    pub(super) fn host_group(&mut self, id: NodeId, group: GroupId) {
         let spec = GroupSpec {
             group,
             replicas: self.nodes.keys().copied().collect(),

@@ -5,6 +5,7 @@ mod awaited;
 mod backlog;
 mod cluster;
 mod counters;
+mod first;
 mod holes;
 mod preferred;
 mod quorum;

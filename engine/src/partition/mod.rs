@@ -183,8 +183,8 @@ pub(crate) struct Partition {
     making_way: repair::MakingWay,
     giving_back: GivingBack,
     backlog: Option<Box<Backlog>>,
-    /// When it ceases to be [dormant], since another replica was asked.
-    wakes_at: Option<Duration>,
+    /// When it first heard another replica campaign: see [dormant].
+    campaign_heard_at: Option<Duration>,
     /// Until when another is waited for that leadership was handed over to.
     successor_due: Duration,
     /// Whether a write waits for room.
@@ -235,7 +235,7 @@ impl Partition {
             making_way: repair::MakingWay::default(),
             giving_back: GivingBack::default(),
             backlog: None,
-            wakes_at: None,
+            campaign_heard_at: None,
             successor_due: Duration::ZERO,
             is_disk_full: false,
             refusals: Refusals::None,
@@ -393,8 +393,10 @@ impl Partition {
             | Section::Supply { .. }
             | Section::Service { .. } => return,
         };
-        if matches!(message, consensus::Message::PreVote { .. }) {
-            self.note_campaign(now.monotonic);
+        if matches!(message, consensus::Message::PreVote { .. })
+            && !self.hear_campaign(now.monotonic, from)
+        {
+            return;
         }
         if self.declines(store, &message) {
             return;

@@ -128,7 +128,7 @@ impl Partition {
         self.raft.is_transferring() || self.has_handed_over(now)
     }
 
-    fn was_never_led(&self) -> bool {
+    pub(super) fn was_never_led(&self) -> bool {
         self.raft.leader().is_none()
             && self.raft.commit_index() == highwater_consensus::LogIndex::ZERO
     }

@@ -19,7 +19,6 @@ import contextlib
 import dataclasses
 import itertools
 import pathlib
-import resource
 import selectors
 import socket
 import struct
@@ -30,7 +29,7 @@ from builds import build, order
 from highwater_site import HighwaterSite
 from loads import PATIENCE_S, KafkaDriver, Load, last_line, until_compiled, wait_until_whole
 from peers import PEERS, SYNCED, folder_of, say
-from processes import Failed, Servers, Unavailable, run, said_in_a_line
+from processes import Failed, Servers, allow_many_sockets, run, said_in_a_line
 from report import Spread, aligned
 
 HERE = pathlib.Path(__file__).parent
@@ -222,13 +221,9 @@ def main() -> None:
     options = parser.parse_args()
     if min(options.runs, options.seconds) <= 0 or not options.dir.is_dir():
         parser.error("all numbers are above 0, and --dir is a folder")
-    try:
-        jars = kafka_site.jars(options.cache.resolve(), kafka_site.VERSION) if options.kafka else None
-    except Unavailable as error:
-        parser.error(str(error))
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    allow_many_sockets()
     with said_in_a_line():
+        jars = kafka_site.jars(options.cache.resolve(), kafka_site.VERSION) if options.kafka else None
         runs = of_builds(options) | (of_kafka(jars, options) if jars else {})
     rows = [[*map(str, key), *(Spread.of(list(it)).text(digits) for it, (_, digits) in zip(zip(*runs[key]), COLUMNS))]
             for key in sorted(runs, key=lambda key: options.crowds.index(key[:2]))]

@@ -4,6 +4,7 @@ import contextlib
 import os
 import pathlib
 import random
+import resource
 import signal
 import socket
 import subprocess
@@ -47,8 +48,14 @@ def said_in_a_line() -> Iterator[None]:
         yield
     except KeyboardInterrupt:
         sys.exit("interrupted; all servers are ended, and what was made for them is removed")
-    except Failed as error:
+    except (Failed, Unavailable) as error:
         sys.exit(str(error))
+
+
+def allow_many_sockets() -> None:
+    """As many as this process may have."""
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 
 
 def is_free(port: int) -> bool:

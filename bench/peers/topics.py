@@ -15,7 +15,6 @@ import concurrent.futures
 import contextlib
 import itertools
 import pathlib
-import resource
 import selectors
 import socket
 import statistics
@@ -30,7 +29,7 @@ from crowds import PER_ADDRESS
 from highwater_site import NODES, HighwaterSite
 from loads import PATIENCE_S, KafkaDriver, Load, until_compiled, wait_until_whole
 from peers import PEERS, SYNCED, folder_of, say
-from processes import Failed, Servers, Unavailable, cpu_seconds, said_in_a_line
+from processes import Failed, Servers, allow_many_sockets, cpu_seconds, said_in_a_line
 from report import Spread, aligned
 
 HERE = pathlib.Path(__file__).parent
@@ -129,15 +128,11 @@ def main() -> None:
     options = parser.parse_args()
     if min(options.runs, options.topics, *options.clients) <= 0 or not options.dir.is_dir():
         parser.error("all numbers are above 0, and --dir is a folder")
-    try:
-        jars = kafka_site.jars(options.cache.resolve(), kafka_site.VERSION) if options.kafka else None
-    except Unavailable as error:
-        parser.error(str(error))
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    names = [*dict(options.builds), *(["Kafka"] if jars else [])]
+    allow_many_sockets()
+    names = [*dict(options.builds), *(["Kafka"] if options.kafka else [])]
     runs: dict[tuple, list] = {}
     with said_in_a_line():
+        jars = kafka_site.jars(options.cache.resolve(), kafka_site.VERSION) if options.kafka else None
         for turn, clients in itertools.product(range(options.runs), options.clients):
             for name in order(names, turn):
                 say(f"{name}: {clients} at once, turn {turn + 1} of {options.runs}")

@@ -1,7 +1,8 @@
 //! A shard: the partitions of one thread, stepped a turn at a time.
 //!
 //! One direction, one turn: what has come in is gathered, partitions decide and stage, the log is
-//! flushed once, and what is to go out goes out in one frame per peer and lane. Completions of
+//! flushed once, and what is to go out goes out in one frame per peer and lane, with the
+//! service's messages in another behind it. Completions of
 //! the disk come back as inputs of a later turn. A turn never waits and does a bounded amount of
 //! work; whatever is left makes it ask for another.
 //!

@@ -71,6 +71,7 @@ impl Arguments {
         for node in &site.nodes {
             node.ensure_topic(TOPIC, 1, &[]).await?;
         }
+        // Who is asked first leads. A cluster's first partition prefers this node, so it goes on leading.
         let leader = site.nodes[0].leader(&partition).await?;
         site.nodes.sort_by_key(|node| node.id() != leader);
         let interval = Duration::from_secs(1) / self.rate;

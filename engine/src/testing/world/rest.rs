@@ -2,7 +2,8 @@
 //!
 //! What a turn leaves behind without asking for another is not lost: it goes out when a beat or a
 //! client happens to cause the next. So no history shows it, only latency does. Here a shard that
-//! rests is woken for no reason now and then, and all its replicas are stepped.
+//! rests is woken for no reason now and then, and all its replicas are stepped, unless the plan
+//! bounds backlogs tightly.
 
 use std::time::Duration;
 

@@ -168,8 +168,9 @@ fn kind_of_start(error: &StartError) -> Kind {
 
 /// Prints the line, unless there is none, and gives the code.
 pub(crate) fn report(failure: &Failure) -> ExitCode {
-    if !failure.message.is_empty() {
-        eprintln!("highwater: {}", failure.message);
+    match failure.message.is_empty() {
+        true => crate::logs::end(""),
+        false => crate::logs::end(&format!("highwater: {}\n", failure.message)),
     }
     ExitCode::from(failure.kind.code())
 }

@@ -7,6 +7,7 @@ mod format;
 mod input;
 mod interrupt;
 mod local;
+mod logs;
 mod nodes;
 mod print;
 mod scrape;
@@ -43,7 +44,10 @@ fn main() -> ExitCode {
     };
     let printer = Printer::new(arguments.json);
     match arguments.command.run(&printer) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            logs::end("");
+            ExitCode::SUCCESS
+        }
         Err(error) => exit::report(&error),
     }
 }

@@ -1,6 +1,5 @@
-//! Nodes in this process: their logs, and how they end.
+//! Nodes in this process: how they start and end.
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
 use highwater::config::Config;
@@ -12,22 +11,6 @@ use crate::interrupt::Interrupt;
 
 /// How often it is looked whether a node has closed itself.
 const FAILURE_POLL: Duration = Duration::from_millis(200);
-
-/// Sends logs to stderr: `HIGHWATER_LOG` filters them, as in `HIGHWATER_LOG=debug`.
-pub(crate) fn log_to_stderr(default: &str) {
-    use tracing_subscriber::EnvFilter;
-    let filter = EnvFilter::try_from_env("HIGHWATER_LOG");
-    let filter = filter.unwrap_or_else(|_| EnvFilter::new(default));
-    let built = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        // Colours are for people at a terminal, not for files and collectors.
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false)
-        .try_init();
-    // Somebody else's subscriber in this process serves as well.
-    drop(built);
-}
 
 /// Starts a node, in a process that may open as many files as the system allows.
 pub(crate) fn start(config: Config) -> Result<Node, Failure> {

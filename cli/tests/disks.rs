@@ -125,8 +125,7 @@ fn a_full_disk_refuses_to_write_and_serves_what_it_has() {
         stderr.contains("NOT_ENOUGH_REPLICAS").then_some(stderr)
     });
     assert_eq!(refused.lines().count(), 1, "{refused}");
-    let log = cluster.node(0).log_text();
-    assert!(log.contains("the disk is full"), "{log}");
+    cluster.node(0).wait_until_logged("the disk is full");
     assert!(consume(&cluster).starts_with(b"before\n"));
 
     std::fs::remove_file(&ballast).unwrap();

@@ -365,7 +365,7 @@ fn f24_connections_leave_files_to_the_log() {
     let created = admin.create_topic(NewTopic::new(&topic).partitions(20));
     client.wait(created).unwrap();
     cluster.wait_until_whole(&client, &topic);
-    assert!(node.log_text().contains("ulimit -n"), "nobody was told");
+    node.wait_until_logged("ulimit -n");
     drop(idle);
 }
 

@@ -163,13 +163,14 @@ fn x02_a_cluster_for_other_machines_is_not_made_insecure_by_the_way() {
 #[test]
 fn x02_who_gives_up_security_is_told_in_log_and_metrics() {
     for (option, value) in [("false", 0), ("true", 1)] {
-        let cluster = one_node(&[&format!("insecure_no_auth={option}")]);
-        let node = &cluster.nodes()[0];
+        let mut cluster = one_node(&[&format!("insecure_no_auth={option}")]);
+        let node = cluster.node(0);
+        assert_eq!(node.metric("insecure_no_auth"), value);
+        node.stop();
         let is_told = node
             .log_text()
             .contains("neither encrypted nor authenticated");
         assert_eq!(is_told, value == 1, "{}", node.log_text());
-        assert_eq!(node.metric("insecure_no_auth"), value);
     }
 }
 
@@ -323,6 +324,7 @@ fn x23_what_clients_say_does_not_write_lines_into_the_log() {
         say(node.kafka(), format!("\0\0\0\u{10}{name}").as_bytes());
     }
     cluster.create_topic("at-the-end", 1, &[]);
+    cluster.node(0).stop();
     let log = cluster.nodes()[0].log_text();
     assert!(
         log.contains("client connected"),

@@ -7,7 +7,7 @@ mod cluster;
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use cluster::{Cluster, Node, is_free, wait_for};
 
@@ -149,4 +149,20 @@ fn a_topic_that_is_not_there_is_named() {
     cluster.create_topic("something", 2, &[]);
     let output = cluster.highwater(&["consume", "something", "--partition", "7"]);
     check(&output, NOT_FOUND, &["something", "7"]);
+}
+
+#[test]
+fn a_node_serves_and_stops_whatever_becomes_of_its_stderr() {
+    let unread: fn(&mut Command) -> _ = |it| it.stderr(Stdio::piped()).spawn();
+    let full = |it: &mut Command| it.stderr(std::fs::File::create("/dev/full")?).spawn();
+    for launch in [unread, full] {
+        let mut cluster = Cluster::init(1, &[]);
+        cluster.node(0).launch_by(launch);
+        cluster.start_all();
+        // Their elections are more than a pipe holds.
+        cluster.create_topic("many", 1_000, &[]);
+        let node = cluster.node(0);
+        wait_for("leaders", || (node.metric("leaders") > 1_000).then_some(()));
+        node.stop();
+    }
 }

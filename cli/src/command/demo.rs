@@ -19,7 +19,6 @@ use crate::cluster::{insist, offsets};
 use crate::exit::{Failure, Kind};
 use crate::input::{Column, KeyIn, Row, Rows};
 use crate::interrupt::{self, Interrupt};
-use crate::nodes;
 use crate::print::Printer;
 
 use acks::Acks;
@@ -71,7 +70,7 @@ impl Arguments {
     /// # Errors
     /// When a node cannot start, or what is read back is not what was sent.
     pub(crate) fn run(self, printer: &Printer) -> Result<(), Failure> {
-        nodes::log_to_stderr("off");
+        crate::logs::begin("off")?;
         let printer = *printer;
         interrupt::run(|interrupt| self.demonstrate(interrupt, printer))
     }

@@ -57,7 +57,7 @@ impl Arguments {
     /// # Errors
     /// When it cannot start, or a disk fails.
     pub(crate) fn run(self, printer: &Printer) -> Result<(), Failure> {
-        nodes::log_to_stderr("warn");
+        crate::logs::begin("warn")?;
         let folders = self.folders()?;
         let nodes = u32::try_from(folders.len()).unwrap_or(u32::MAX);
         let reserved = match self.port {

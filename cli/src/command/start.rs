@@ -12,7 +12,8 @@ use crate::{interrupt, nodes};
 /// Start one node, on what `highwater init` has made.
 ///
 /// It runs until Ctrl-C or SIGTERM, hands its leadership over, and ends; a second signal ends it
-/// at once. Logs go to stderr; HIGHWATER_LOG=debug says more.
+/// at once. Logs go to stderr; HIGHWATER_LOG=debug says more. The node never waits for stderr:
+/// beyond 4 MiB that it has not taken, lines are dropped and counted.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   highwater start --config cluster/node-0/highwater.toml
@@ -32,7 +33,7 @@ impl Arguments {
             let what = "start needs --config FILE; `highwater init DIR` makes one";
             return Err(Failure::new(Kind::Setup, what));
         }
-        nodes::log_to_stderr("info");
+        crate::logs::begin("info")?;
         let config = self.sources.effective()?;
         must_be_there(&config.node.data_dir)?;
         interrupt::run(|interrupt| async move {

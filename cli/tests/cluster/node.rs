@@ -153,6 +153,12 @@ impl Node {
         });
     }
 
+    /// A node that runs writes its log a moment after what it tells of.
+    #[track_caller]
+    pub(crate) fn wait_until_logged(&self, words: &str) {
+        wait_for(words, || self.log_text().contains(words).then_some(()));
+    }
+
     pub(crate) fn is_running(&mut self) -> bool {
         let process = self.process.as_mut();
         process.is_some_and(|process| process.try_wait().unwrap().is_none())

@@ -20,6 +20,7 @@ mod kept;
 mod links;
 mod peers;
 mod pulse;
+mod resumption;
 mod route;
 mod standing;
 mod timeouts;
@@ -52,6 +53,7 @@ pub use config::{ShardConfig, Timing};
 use early::EarlyPreVotes;
 use kept::Kept;
 use links::Links;
+use resumption::Resumptions;
 use timeouts::Timeouts;
 
 /// How many inputs a turn takes; with more, it asks for another turn.
@@ -83,6 +85,7 @@ pub struct Shard<S: Storage, V: Service> {
     /// Replicas on the disk whose create record has not been seen in this life yet.
     recovered: BTreeMap<GroupId, Restored>,
     early: EarlyPreVotes,
+    resumptions: Resumptions,
     dirty: BTreeSet<GroupId>,
     /// The groups that are led here, as of when they were stepped last.
     led: BTreeSet<GroupId>,
@@ -142,6 +145,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             partitions: FxHashMap::default(),
             recovered: BTreeMap::new(),
             early: EarlyPreVotes::default(),
+            resumptions: Resumptions::default(),
             dirty: BTreeSet::new(),
             led: BTreeSet::new(),
             timeouts: Timeouts::default(),
@@ -296,6 +300,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let store = self.store.next_deadline();
         [
             self.timeouts.next(),
+            self.resumptions.next_timeout(),
             self.links.next_beat(),
             self.next_let_go(),
             service_due,
@@ -480,6 +485,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
     fn settle(&mut self, now: Now) -> bool {
         for _ in 0..ROUNDS_PER_TURN_MAX {
             self.take_asked(now);
+            self.resume_next(now);
             if self.dirty.is_empty() && self.effects.is_settled() && !self.windows.has_next() {
                 return false;
             }
@@ -518,6 +524,9 @@ impl<S: Storage, V: Service> Shard<S, V> {
             self.kept.review(partition);
             due = partition.next_timeout(false);
             is_led = partition.is_leader();
+            if let Some(urgency) = partition.urgency() {
+                self.resumptions.line_up(group, urgency);
+            }
         }
         let was_led = match is_led {
             true => !self.led.insert(group),

@@ -311,6 +311,7 @@ impl Partition {
         self.waiting.leadership_lost(env.effects);
         self.waiting.wake_watchers(env.effects);
         if let Some(leader) = leader {
+            self.resumption = None;
             env.effects.leaders.push(LeaderHint {
                 group: self.group,
                 epoch: positions::epoch(term),

@@ -5,14 +5,17 @@
 //!
 //! A service that runs on every node asks all replicas at the same moment, and their votes would split. So for a
 //! short while a replica that has heard of a campaign begins none, and of two that have crossed the preferred goes on.
+//!
+//! A group that was used sleeps after a start too, until its turn comes (`shard/resumption.rs`).
 
 use std::time::Duration;
 
 use highwater_consensus::{EntryId, Lane, Message, NodeId, RoleKind, Term};
+use highwater_log::Store;
 use highwater_log::storage::Storage;
 
 use super::{Env, Partition};
-use crate::ops::CONTROLLER;
+use crate::ops::{CONTROLLER, Op};
 
 /// Enough for an election while thousands of others go on.
 const HEAD_START: Duration = Duration::from_secs(2);
@@ -22,6 +25,27 @@ const STAGGER: Duration = Duration::from_millis(250);
 
 /// For how long rivals give way. Not for good: the other may reach no quorum.
 const DEFERENCE: Duration = Duration::from_millis(250);
+
+/// How a replica that was found on the disk comes by a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resumption {
+    /// It does not campaign unless another has.
+    InLine(Urgency),
+    /// It campaigns by its timeouts.
+    Electing,
+}
+
+/// Who goes first after a start, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    Written,
+    /// One consumer may ask for thousands that have nothing new.
+    Read,
+    /// `rank` replicas are preferred to this one: so little has to be given back later.
+    Unasked {
+        rank: u32,
+    },
+}
 
 impl Partition {
     /// Nothing was ever written here and nobody has asked. The controller's group never sleeps.
@@ -36,9 +60,16 @@ impl Partition {
     /// When consensus is to be told that time has passed.
     pub(super) fn raft_timeout(&self) -> Option<Duration> {
         let at = self.raft.next_timeout()?;
-        let not_before = match self.is_dormant() {
-            true => self.campaign_heard_at? + HEAD_START + STAGGER * self.rank(self.raft.node()),
-            false => self.defers_until(),
+        let after = |head_start| {
+            Some(self.campaign_heard_at? + head_start + STAGGER * self.rank(self.raft.node()))
+        };
+        let not_before = if self.is_dormant() {
+            after(HEAD_START)?
+        } else if self.urgency().is_some() {
+            // No longer: the other's log may well be too short to win.
+            after(DEFERENCE)?
+        } else {
+            self.defers_until()
         };
         Some(at.max(not_before))
     }
@@ -56,13 +87,13 @@ impl Partition {
 
     /// Somebody wants a leader, and there has been none.
     pub(super) fn wake<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        if env.now.monotonic < self.defers_until() {
+        if self.urgency().is_some() || env.now.monotonic < self.defers_until() {
             return;
         }
-        if !self.raft.has_lost_promises() {
+        if !self.raft.has_lost_promises() && env.store.first_hole(self.group).is_none() {
             return self.raft.campaign(env.now.monotonic);
         }
-        // It may not campaign. Nobody grants a pre-vote for no term, but it wakes them.
+        // It may not campaign, or is to be the last who does. Nobody grants a pre-vote for no term, but it wakes them.
         let (term, last) = (Term::ZERO, EntryId::ZERO);
         for to in self.spec.replicas.clone() {
             if let Some(session) = self.raft.session_of(to) {
@@ -84,5 +115,52 @@ impl Partition {
             && self.raft.term() == Term::ZERO
             && now < self.defers_until();
         !is_rival || self.rank(from) < self.rank(self.raft.node())
+    }
+}
+
+/// After a start.
+impl Partition {
+    /// Has a replica that was just made wait for its turn. Not one that nobody has used, nor the controller's,
+    /// nor an only one, which is a candidate already.
+    pub(crate) fn line_up<S: Storage>(&mut self, store: &Store<S>) {
+        if self.is_dormant() || self.group == CONTROLLER || self.raft.role() != RoleKind::Follower {
+            return;
+        }
+        let rank = match store.first_hole(self.group) {
+            None => self.rank(self.raft.node()),
+            Some(_) => u32::MAX,
+        };
+        self.resumption = Some(Resumption::InLine(Urgency::Unasked { rank }));
+    }
+
+    /// Nothing unless it waits for its turn.
+    pub(crate) fn urgency(&self) -> Option<Urgency> {
+        match self.resumption? {
+            Resumption::InLine(urgency) => Some(urgency),
+            Resumption::Electing => None,
+        }
+    }
+
+    pub(super) fn move_up_for(&mut self, op: &Op) {
+        if let Some(Resumption::InLine(urgency)) = &mut self.resumption {
+            *urgency = match op {
+                Op::Produce(_) => Urgency::Written,
+                _ => Urgency::Read.min(*urgency),
+            };
+        }
+    }
+
+    /// Its turn has come. Unasked it goes by its timeout, which for all but the first has passed.
+    pub(crate) fn resume<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        self.resumption = Some(Resumption::Electing);
+        if !self.waiting.held.is_empty() {
+            self.wake(env);
+        }
+    }
+
+    /// Whether it knows of a leader, and all that it has is committed and on its disk.
+    pub(crate) fn has_resumed(&self) -> bool {
+        let settled = self.raft.commit_index().min(self.raft.synced_index());
+        self.resumption.is_none() && settled >= self.raft.last().index
     }
 }

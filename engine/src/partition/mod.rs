@@ -52,6 +52,8 @@ pub use state::{GroupState, GroupStateError};
 
 use awaited::Awaited;
 use backlog::Backlog;
+use dormant::Resumption;
+pub(crate) use dormant::Urgency;
 use preferred::GivingBack;
 use producers::Producers;
 use read::PendingRead;
@@ -185,6 +187,8 @@ pub(crate) struct Partition {
     backlog: Option<Box<Backlog>>,
     /// When it first heard another replica campaign: see [dormant].
     campaign_heard_at: Option<Duration>,
+    /// From a start until it knows of a leader.
+    resumption: Option<Resumption>,
     /// Until when another is waited for that leadership was handed over to.
     successor_due: Duration,
     /// Whether a write waits for room.
@@ -236,6 +240,7 @@ impl Partition {
             giving_back: GivingBack::default(),
             backlog: None,
             campaign_heard_at: None,
+            resumption: None,
             successor_due: Duration::ZERO,
             is_disk_full: false,
             refusals: Refusals::None,

@@ -13,7 +13,7 @@ use crate::ops::{
 };
 use crate::positions;
 
-/// How long an operation waits for a leader, of a group that has never had one or is between two.
+/// How long an operation waits for a leader, of a group that has had none yet or is between two.
 /// An election on a healthy network takes a few round trips and syncs, since there is no timeout
 /// to wait for.
 const HELD_MAX: Duration = Duration::from_secs(3);
@@ -128,18 +128,20 @@ impl Partition {
         self.raft.is_transferring() || self.has_handed_over(now)
     }
 
+    /// As far as this life of the replica knows.
     pub(super) fn was_never_led(&self) -> bool {
         self.raft.leader().is_none()
-            && self.raft.commit_index() == highwater_consensus::LogIndex::ZERO
+            && (self.raft.commit_index() == LogIndex::ZERO || self.resumption.is_some())
     }
 
-    /// The first request wakes a group that has never elected anybody.
+    /// The first request wakes a group that has not elected anybody yet.
     fn hold<S: Storage>(&mut self, env: &mut Env<'_, S>, origin: Origin, op: Op) {
         if self.waiting.held.len() >= WAITING_MAX {
             let busy = OpError::Busy("too many wait for a leader");
             return env.effects.done.push((origin, Err(busy)));
         }
         let until = env.now.monotonic + HELD_MAX;
+        self.move_up_for(&op);
         self.waiting.held.push_back((origin, op, until));
         if self.was_never_led() {
             self.wake(env);

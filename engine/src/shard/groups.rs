@@ -86,6 +86,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 return;
             }
         };
+        partition.line_up(&self.store);
         for (node, session) in self.links.peers() {
             partition.handle_peer_up(now, node, session);
         }

@@ -1,6 +1,7 @@
 //! What a run is to be like, drawn from its seed: each fault is on or off, often or rare, so
 //! that rare combinations happen, and runs without faults too.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -112,6 +113,8 @@ pub struct Plan {
     pub peer_window_bytes: u64,
     /// How far a shard's disk may be behind what it has committed as a leader, in bytes: in some runs a record.
     pub backlog_bytes: usize,
+    /// How many of a shard's partitions elect unasked at a time after a start: in some runs one.
+    pub resumptions_at_once: NonZeroUsize,
     /// How long appends are gathered for spare followers: zero, a node's default, or the most that it allows.
     pub spare_follower_interval: Duration,
     /// The topics.
@@ -251,6 +254,10 @@ impl Plan {
             backlog_bytes: match stream(seed, "backlog").u8(..3) {
                 0 => value_bytes_max,
                 _ => 64 << 20,
+            },
+            resumptions_at_once: match stream(seed, "resumptions").bool() {
+                true => NonZeroUsize::MIN,
+                false => NonZeroUsize::MAX,
             },
             spare_follower_interval: Duration::from_millis(
                 [0, 5, 100][stream(seed, "spare").usize(..3)],

@@ -2,6 +2,7 @@
 //! time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use highwater_consensus::{EntryId, Lane, LogIndex, Message, NodeId, Session, Term};
@@ -32,6 +33,7 @@ pub(super) const GROUP: GroupId = GroupId(5);
 
 pub(super) const PEER_WINDOW_BYTES: u64 = 2 << 20;
 pub(super) const BACKLOG_BYTES: usize = 1 << 20;
+pub(super) const RESUMPTIONS_AT_ONCE: NonZeroUsize = NonZeroUsize::new(2).unwrap();
 pub(super) const RESERVE_BYTES: u64 = 1 << 20;
 
 /// The wall clock at the beginning, in milliseconds since the Unix epoch.
@@ -153,6 +155,7 @@ fn open(
         timing: Timing::default(),
         peer_window_bytes: PEER_WINDOW_BYTES,
         backlog_bytes: BACKLOG_BYTES,
+        resumptions_at_once: RESUMPTIONS_AT_ONCE,
         controller: None,
         last_known_wall_ms,
     };

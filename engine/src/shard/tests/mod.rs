@@ -13,6 +13,7 @@ mod reads;
 mod remote;
 mod repeats;
 mod restarts;
+mod resumption;
 mod retention;
 mod room;
 mod spare;

@@ -108,6 +108,13 @@ impl Partition {
         }
     }
 
+    /// For the controller's group, which everybody wants: in a new cluster there is no leader to wait for.
+    pub(crate) fn wake_if_first<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        if self.raft.term() == Term::ZERO && self.rank(self.raft.node()) == 0 {
+            self.wake(env);
+        }
+    }
+
     /// Another replica asks for a pre-vote. Whether it is to be answered.
     pub(super) fn hear_campaign(&mut self, now: Duration, from: NodeId) -> bool {
         self.campaign_heard_at.get_or_insert(now);

@@ -64,6 +64,9 @@ pub(super) struct Client {
     conn: ConnId,
 }
 
+/// The monotonic clock when nodes are first started.
+const BEGINNING: Duration = Duration::from_secs(1);
+
 fn incarnation(node: NodeId) -> Incarnation {
     Incarnation([node.0.to_le_bytes()[0]; 16])
 }
@@ -84,7 +87,7 @@ impl Nodes {
                     (id, node)
                 })
                 .collect(),
-            now: Duration::from_secs(1),
+            now: BEGINNING,
             session: 0,
             conns: 0,
             correlation: 0,

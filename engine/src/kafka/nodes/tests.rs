@@ -888,3 +888,13 @@ fn the_controllers_state_comes_from_a_footer_and_the_records_behind_it() {
     let record = batch(nodes.wall_ms(), &["x"], None);
     assert_eq!(nodes.produce(client, "t", 0, &record).base_offset, 0);
 }
+
+#[test]
+fn a_new_cluster_does_not_wait_for_an_election_timeout() {
+    let nodes = Nodes::new(Shape {
+        nodes: 3,
+        shards: 1,
+        auto_create: false,
+    });
+    assert!(nodes.now - BEGINNING < Timing::default().election_timeout_min);
+}

@@ -29,6 +29,9 @@
 //! halves the time for AES between nodes on processors with VAES but without AVX-512, and is for
 //! programs that name their `rustls` provider or use none.
 //!
+//! A node logs through `tracing`, from the threads that serve its partitions: a subscriber that waits for
+//! its output holds them up.
+//!
 //! `examples/embed.rs` is the whole of a first program, `examples/kv.rs` a replicated map.
 
 mod bulk;

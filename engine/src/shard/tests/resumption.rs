@@ -66,13 +66,14 @@ fn the_next_ones_wait_for_a_commit_but_not_for_ever() {
 #[test]
 fn who_is_asked_goes_ahead() {
     let mut cluster = used();
-    // The second start finds a sealed file, and so a commit.
-    for offset in 1..=2 {
+    // The last start finds the first files gone, and so knows of a commit.
+    for offset in 1..=4 {
         restart(&mut cluster);
         let asked = cluster.submit_to(1, MIDDLE, produce("b"));
         at_once(&mut cluster);
         assert_eq!(produced(cluster.answer(asked)), offset);
         assert_eq!(leaders(&cluster), 1);
+        cluster.submit_to(1, MIDDLE, Op::DeleteRecords { before: None });
         cluster.run(3 * SECOND);
     }
 }

@@ -46,6 +46,8 @@ def write(there: HighwaterSite, topic: str, partitions: int) -> None:
 def read(there: HighwaterSite, topic: str, partitions: int) -> None:
     """The command gives up sooner than this does."""
     def is_read() -> bool:
+        for server in there.servers.all:
+            server.check()
         try:
             return bool(ask(there, "consume", topic, "--count", 2 * partitions))
         except Failed as error:

@@ -174,6 +174,15 @@ impl Raft {
         self.end_call();
     }
 
+    /// A pre-candidate begins its pre-vote anew, as at its timeout: for a driver that has withheld the answers.
+    /// Without effect on any other.
+    pub fn campaign_again(&mut self, now: Duration) {
+        if matches!(self.role, Role::PreCandidate(_)) {
+            self.election_timed_out(now);
+        }
+        self.end_call();
+    }
+
     /// How many more bytes of entries may be sent to `peer`: the part of the peer's allowance
     /// (over all groups) that this group may use. Unlimited at the start of each leadership until
     /// it is set; sending lowers it, and at 0 nothing but probes is sent until it is set again.

@@ -193,6 +193,19 @@ fn p08c_answers_of_an_earlier_round_do_not_disturb_the_winner() {
 }
 
 #[test]
+fn only_a_pre_candidate_campaigns_again() {
+    let mut cluster = Cluster::new(3);
+    cluster.call(1, |raft, now| raft.campaign_again(now));
+    assert_eq!(cluster.raft(1).role(), RoleKind::Follower);
+    cluster.isolate(1);
+    cluster.campaign(1);
+    let deadline = cluster.raft(1).next_timeout();
+    cluster.call(1, |raft, now| raft.campaign_again(now));
+    assert_ne!(cluster.raft(1).next_timeout(), deadline);
+    assert_eq!(cluster.raft(1).role(), RoleKind::PreCandidate);
+}
+
+#[test]
 fn p08d_pre_votes_of_a_term_that_is_over_elect_nobody() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(1);

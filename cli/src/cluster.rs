@@ -159,10 +159,18 @@ pub(crate) async fn offsets(
     partitions: &[TopicPartition],
     at: StartAt,
 ) -> Vec<Result<Offset, CallError>> {
-    let begun = Instant::now();
-    let is_open = |error: &CallError| begun.elapsed() < patience(error);
-    let mut answers = admin.offsets(partitions, at).await;
+    insist_on_each(partitions, async |some| admin.offsets(some, at).await).await
+}
+
+/// Patience begins anew with each answer: thousands of partitions elect in turn, which may take longer.
+async fn insist_on_each<Q: Clone, A>(
+    questions: &[Q],
+    ask: impl AsyncFn(&[Q]) -> Vec<Result<A, CallError>>,
+) -> Vec<Result<A, CallError>> {
+    let mut since = Instant::now();
+    let mut answers = ask(questions).await;
     loop {
+        let is_open = |error: &CallError| since.elapsed() < patience(error);
         let open: Vec<usize> = (0..answers.len())
             .filter(|&index| answers[index].as_ref().is_err_and(is_open))
             .collect();
@@ -170,8 +178,11 @@ pub(crate) async fn offsets(
             return answers;
         }
         tokio::time::sleep(PAUSE).await;
-        let again: Vec<_> = open.iter().map(|&it| partitions[it].clone()).collect();
-        for (index, answer) in open.into_iter().zip(admin.offsets(&again, at).await) {
+        let again: Vec<_> = open.iter().map(|&it| questions[it].clone()).collect();
+        for (index, answer) in open.into_iter().zip(ask(&again).await) {
+            if answer.is_ok() {
+                since = Instant::now();
+            }
             answers[index] = answer;
         }
     }
@@ -309,6 +320,27 @@ mod tests {
             reason: "reset".to_owned(),
         };
         assert!(Failure::from(ConsumeError::Call(lost)).is(Kind::Absent));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn partitions_are_waited_for_as_long_as_some_come_to_be_led() {
+        let begun = Instant::now();
+        let no_leader = CallError::Refused {
+            address: "the cluster".to_owned(),
+            key: highwater_client::ApiKey::Metadata,
+            error: ErrorCode::LeaderNotAvailable,
+        };
+        let answer = |led_after: &Duration| {
+            begun
+                .elapsed()
+                .checked_sub(*led_after)
+                .ok_or_else(|| no_leader.clone())
+        };
+        let led_after = [1, 2, 3, 4, 7].map(|halves| PATIENCE / 2 * halves);
+        let answers =
+            insist_on_each(&led_after, async |some| some.iter().map(answer).collect()).await;
+        let are_led: Vec<bool> = answers.iter().map(Result::is_ok).collect();
+        assert_eq!(are_led, [true, true, true, true, false]);
     }
 
     #[test]

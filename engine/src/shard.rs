@@ -15,12 +15,12 @@
 mod beats;
 mod config;
 mod early;
+mod elections;
 mod groups;
 mod kept;
 mod links;
 mod peers;
 mod pulse;
-mod resumption;
 mod route;
 mod standing;
 mod timeouts;
@@ -51,9 +51,9 @@ use crate::windows::Windows;
 pub use config::{ShardConfig, Timing};
 
 use early::EarlyPreVotes;
+use elections::{Elections, LineId};
 use kept::Kept;
 use links::Links;
-use resumption::Resumptions;
 use timeouts::Timeouts;
 
 /// How many inputs a turn takes; with more, it asks for another turn.
@@ -85,7 +85,7 @@ pub struct Shard<S: Storage, V: Service> {
     /// Replicas on the disk whose create record has not been seen in this life yet.
     recovered: BTreeMap<GroupId, Restored>,
     early: EarlyPreVotes,
-    resumptions: Resumptions,
+    elections: Elections,
     dirty: BTreeSet<GroupId>,
     /// The groups that are led here, as of when they were stepped last.
     led: BTreeSet<GroupId>,
@@ -145,7 +145,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             partitions: FxHashMap::default(),
             recovered: BTreeMap::new(),
             early: EarlyPreVotes::default(),
-            resumptions: Resumptions::default(),
+            elections: Elections::default(),
             dirty: BTreeSet::new(),
             led: BTreeSet::new(),
             timeouts: Timeouts::default(),
@@ -300,7 +300,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let store = self.store.next_deadline();
         [
             self.timeouts.next(),
-            self.resumptions.next_timeout(),
+            self.elections.next_timeout(),
             self.links.next_beat(),
             self.next_let_go(),
             service_due,
@@ -485,7 +485,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
     fn settle(&mut self, now: Now) -> bool {
         for _ in 0..ROUNDS_PER_TURN_MAX {
             self.take_asked(now);
-            self.resume_next(now);
+            self.nominate_next(now);
             if self.dirty.is_empty() && self.effects.is_settled() && !self.windows.has_next() {
                 return false;
             }
@@ -525,7 +525,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             due = partition.next_timeout(false);
             is_led = partition.is_leader();
             if let Some(urgency) = partition.urgency() {
-                self.resumptions.line_up(group, urgency);
+                self.line_up(LineId::Started, group, urgency);
             }
         }
         let was_led = match is_led {

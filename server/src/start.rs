@@ -65,7 +65,7 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(5);
 const BACKLOG_DIVISOR: usize = 4;
 
 /// Enough to keep a shard's sixteen threads for files busy while others vote, and to share syncs.
-const RESUMPTIONS_AT_ONCE: NonZeroUsize = NonZeroUsize::new(64).unwrap();
+const ELECTIONS_AT_ONCE: NonZeroUsize = NonZeroUsize::new(64).unwrap();
 
 /// How long the links may take to say goodbye to the peers.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -751,7 +751,7 @@ fn shard_config(common: &Common, id: ShardId, shards: u16) -> Result<ShardConfig
         },
         peer_window_bytes: window_bytes(shards),
         backlog_bytes: common.pool.budget().limit() / BACKLOG_DIVISOR / usize::from(shards),
-        resumptions_at_once: RESUMPTIONS_AT_ONCE,
+        elections_at_once: ELECTIONS_AT_ONCE,
         controller,
         last_known_wall_ms: common.last_known_wall_ms,
     })

@@ -282,7 +282,7 @@ fn shard_config(id: NodeId, nodes: u32) -> ShardConfig {
         },
         peer_window_bytes: 16 << 20,
         backlog_bytes: 64 << 20,
-        resumptions_at_once: std::num::NonZeroUsize::MAX,
+        elections_at_once: std::num::NonZeroUsize::MAX,
         controller: Some(controller),
         last_known_wall_ms: None,
     }

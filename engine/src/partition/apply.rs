@@ -140,6 +140,9 @@ impl Partition {
             return control_entry(meta.id, end, env.now, body);
         };
         let entry = arriving.entry;
+        if entry.kind == log::EntryKind::Data {
+            self.written_at = Some(env.now.monotonic);
+        }
         if entry.kind == log::EntryKind::Data && !arriving.is_proposal {
             let header = BatchHeader::read(&entry.body).expect("checked when it was received");
             let index = meta.id.index;
@@ -308,6 +311,7 @@ impl Partition {
         self.refusals = Refusals::None;
         self.stalled_since = None;
         self.note_role(env.now.monotonic, role);
+        self.review_candidacy(leader.is_some());
         self.waiting.leadership_lost(env.effects);
         self.waiting.wake_watchers(env.effects);
         if let Some(leader) = leader {

@@ -6,7 +6,7 @@
 //! A service that runs on every node asks all replicas at the same moment, and their votes would split. So for a
 //! short while a replica that has heard of a campaign begins none, and of two that have crossed the preferred goes on.
 //!
-//! A group that was used sleeps after a start too, until its turn comes (`shard/resumption.rs`).
+//! A group that was used sleeps after a start too, until its turn comes (`shard/elections.rs`).
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use highwater_consensus::{EntryId, Lane, Message, NodeId, RoleKind, Term};
 use highwater_log::Store;
 use highwater_log::storage::Storage;
 
+use super::candidacy::{Candidacy, Urgency};
 use super::{Env, Partition};
 use crate::ops::{CONTROLLER, Op};
 
@@ -35,18 +36,6 @@ pub(super) enum Resumption {
     Electing,
 }
 
-/// Who goes first after a start, in this order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Urgency {
-    Written,
-    /// One consumer may ask for thousands that have nothing new.
-    Read,
-    /// `rank` replicas are preferred to this one: so little has to be given back later.
-    Unasked {
-        rank: u32,
-    },
-}
-
 impl Partition {
     /// Nothing was ever written here and nobody has asked. The controller's group never sleeps.
     fn is_dormant(&self) -> bool {
@@ -63,7 +52,9 @@ impl Partition {
         let after = |head_start| {
             Some(self.campaign_heard_at? + head_start + STAGGER * self.rank(self.raft.node()))
         };
-        let not_before = if self.is_dormant() {
+        let not_before = if let Candidacy::InLine { until } = self.candidacy {
+            until
+        } else if self.is_dormant() {
             after(HEAD_START)?
         } else if self.urgency().is_some() {
             // No longer: the other's log may well be too short to win.
@@ -75,7 +66,7 @@ impl Partition {
     }
 
     /// How many replicas are preferred to this one.
-    fn rank(&self, node: NodeId) -> u32 {
+    pub(super) fn rank(&self, node: NodeId) -> u32 {
         let replicas = self.spec.replicas.iter();
         replicas.take_while(|&&it| it != node).map(|_| 1).sum()
     }
@@ -150,24 +141,16 @@ impl Partition {
 
     pub(super) fn move_up_for(&mut self, op: &Op) {
         if let Some(Resumption::InLine(urgency)) = &mut self.resumption {
-            *urgency = match op {
-                Op::Produce(_) => Urgency::Written,
-                _ => Urgency::Read.min(*urgency),
-            };
+            *urgency = Urgency::of(op).min(*urgency);
         }
     }
 
     /// Its turn has come. Unasked it goes by its timeout, which for all but the first has passed.
     pub(crate) fn resume<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         self.resumption = Some(Resumption::Electing);
+        self.campaign_again(env);
         if !self.waiting.held.is_empty() {
             self.wake(env);
         }
-    }
-
-    /// Whether it knows of a leader, and all that it has is committed and on its disk.
-    pub(crate) fn has_resumed(&self) -> bool {
-        let settled = self.raft.commit_index().min(self.raft.synced_index());
-        self.resumption.is_none() && settled >= self.raft.last().index
     }
 }

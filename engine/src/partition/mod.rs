@@ -10,6 +10,7 @@ mod apply;
 mod awaited;
 mod backlog;
 mod beats;
+mod candidacy;
 mod dormant;
 mod events;
 mod operate;
@@ -46,14 +47,15 @@ use crate::windows::Windows;
 
 pub(crate) use backlog::Backlogs;
 pub(crate) use beats::{KeptId, KeptPlace};
+pub(crate) use candidacy::Urgency;
 pub(crate) use restore::Restored;
 pub use restore::condense;
 pub use state::{GroupState, GroupStateError};
 
 use awaited::Awaited;
 use backlog::Backlog;
+use candidacy::Candidacy;
 use dormant::Resumption;
-pub(crate) use dormant::Urgency;
 use preferred::GivingBack;
 use producers::Producers;
 use read::PendingRead;
@@ -189,6 +191,9 @@ pub(crate) struct Partition {
     campaign_heard_at: Option<Duration>,
     /// From a start until it knows of a leader.
     resumption: Option<Resumption>,
+    candidacy: Candidacy,
+    /// When records were last appended.
+    written_at: Option<Duration>,
     /// Until when another is waited for that leadership was handed over to.
     successor_due: Duration,
     /// Whether a write waits for room.
@@ -241,6 +246,8 @@ impl Partition {
             backlog: None,
             campaign_heard_at: None,
             resumption: None,
+            candidacy: Candidacy::Open,
+            written_at: None,
             successor_due: Duration::ZERO,
             is_disk_full: false,
             refusals: Refusals::None,

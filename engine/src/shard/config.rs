@@ -33,9 +33,9 @@ pub struct ShardConfig {
     /// Bytes that may wait for this node's disk in all groups whose followers have committed ahead of it.
     /// Beyond that these append no more, and hand leadership over if it lasts.
     pub backlog_bytes: usize,
-    /// How many partitions that were found on the disk elect and begin their next file at a time; twice as many
-    /// if they are asked for.
-    pub resumptions_at_once: NonZeroUsize,
+    /// How many partitions elect at a time after a start, and at other times by the vote of each peer; twice as
+    /// many if they are in use.
+    pub elections_at_once: NonZeroUsize,
     /// The controller's group, as the cluster was formatted; only on the shard where it lives.
     pub controller: Option<GroupSpec>,
     /// What [`Shard::known_wall_ms`](crate::Shard::known_wall_ms) gave last in the node's life

@@ -338,7 +338,7 @@ mod tests {
             timing: Timing::default(),
             peer_window_bytes: 16 << 20,
             backlog_bytes: 64 << 20,
-            resumptions_at_once: std::num::NonZeroUsize::MAX,
+            elections_at_once: std::num::NonZeroUsize::MAX,
             controller: None,
             last_known_wall_ms: None,
         });

@@ -187,6 +187,8 @@ impl<S: Storage, V: Service> Shard<S, V> {
                     partition.handle_supply(env, from, &entries);
                 });
             }
+            Section::Message { group, ref message }
+                if !self.lets_through(now, from, group, message) => {}
             of_group => {
                 let group = of_group.group().expect("the others are of one group");
                 if says_busy(&of_group) {

@@ -113,8 +113,8 @@ pub struct Plan {
     pub peer_window_bytes: u64,
     /// How far a shard's disk may be behind what it has committed as a leader, in bytes: in some runs a record.
     pub backlog_bytes: usize,
-    /// How many of a shard's partitions elect unasked at a time after a start: in some runs one.
-    pub resumptions_at_once: NonZeroUsize,
+    /// How many of a shard's partitions elect unasked at a time: in some runs one.
+    pub elections_at_once: NonZeroUsize,
     /// How long appends are gathered for spare followers: zero, a node's default, or the most that it allows.
     pub spare_follower_interval: Duration,
     /// The topics.
@@ -255,7 +255,7 @@ impl Plan {
                 0 => value_bytes_max,
                 _ => 64 << 20,
             },
-            resumptions_at_once: match stream(seed, "resumptions").bool() {
+            elections_at_once: match stream(seed, "resumptions").bool() {
                 true => NonZeroUsize::MIN,
                 false => NonZeroUsize::MAX,
             },

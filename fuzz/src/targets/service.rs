@@ -181,7 +181,7 @@ fn shard_config() -> ShardConfig {
         timing: Timing::default(),
         peer_window_bytes: 16 << 20,
         backlog_bytes: 64 << 20,
-        resumptions_at_once: std::num::NonZeroUsize::MAX,
+        elections_at_once: std::num::NonZeroUsize::MAX,
         controller: Some(GroupSpec {
             group: CONTROLLER,
             replicas: vec![NODE],

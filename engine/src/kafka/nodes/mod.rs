@@ -160,7 +160,7 @@ impl Nodes {
                 timing: Timing::default(),
                 peer_window_bytes: 16 << 20,
                 backlog_bytes: 64 << 20,
-                resumptions_at_once: std::num::NonZeroUsize::MAX,
+                elections_at_once: std::num::NonZeroUsize::MAX,
                 controller: (shard == 0).then_some(controller),
                 last_known_wall_ms: None,
             };

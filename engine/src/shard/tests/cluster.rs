@@ -33,7 +33,7 @@ pub(super) const GROUP: GroupId = GroupId(5);
 
 pub(super) const PEER_WINDOW_BYTES: u64 = 2 << 20;
 pub(super) const BACKLOG_BYTES: usize = 1 << 20;
-pub(super) const RESUMPTIONS_AT_ONCE: NonZeroUsize = NonZeroUsize::new(2).unwrap();
+pub(super) const ELECTIONS_AT_ONCE: NonZeroUsize = NonZeroUsize::new(2).unwrap();
 pub(super) const RESERVE_BYTES: u64 = 1 << 20;
 
 /// The wall clock at the beginning, in milliseconds since the Unix epoch.
@@ -155,7 +155,7 @@ fn open(
         timing: Timing::default(),
         peer_window_bytes: PEER_WINDOW_BYTES,
         backlog_bytes: BACKLOG_BYTES,
-        resumptions_at_once: RESUMPTIONS_AT_ONCE,
+        elections_at_once: ELECTIONS_AT_ONCE,
         controller: None,
         last_known_wall_ms,
     };
@@ -234,9 +234,13 @@ impl Cluster {
     }
 
     pub(super) fn host_group(&mut self, id: NodeId, group: GroupId) {
+        self.host_among(id, group, self.nodes.keys().copied().collect());
+    }
+
+    pub(super) fn host_among(&mut self, id: NodeId, group: GroupId, replicas: Vec<NodeId>) {
         let spec = GroupSpec {
             group,
-            replicas: self.nodes.keys().copied().collect(),
+            replicas,
             config: GroupConfig::default(),
         };
         let create = Input::Group(GroupCommand::Create(spec));
@@ -427,6 +431,11 @@ impl Cluster {
     pub(super) fn status(&self, number: u32) -> ReplicaStatus {
         let status = self.nodes[&NodeId(number)].shard.status(GROUP);
         status.expect("the group is here")
+    }
+
+    pub(super) fn leads(&self, number: u32, group: GroupId) -> bool {
+        let status = self.nodes[&NodeId(number)].shard.status(group);
+        status.is_some_and(|it| it.is_leader)
     }
 
     pub(super) fn is_alone(&self, number: u32) -> bool {

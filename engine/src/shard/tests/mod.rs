@@ -5,6 +5,7 @@ mod awaited;
 mod backlog;
 mod cluster;
 mod counters;
+mod failover;
 mod first;
 mod holes;
 mod preferred;

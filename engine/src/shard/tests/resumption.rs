@@ -4,19 +4,19 @@ use std::ops::Range;
 
 use highwater_consensus::NodeId;
 
-use super::cluster::{Cluster, RESUMPTIONS_AT_ONCE};
+use super::cluster::{Cluster, ELECTIONS_AT_ONCE};
 use super::spare::at_once;
 use super::{SECOND, node, produce, produced};
 use crate::counters::count;
 use crate::ops::{GroupId, Op, OpError};
 
-const GROUPS: Range<u64> = 10..50;
-const ALL: u64 = GROUPS.end - GROUPS.start;
+pub(super) const GROUPS: Range<u64> = 10..50;
+pub(super) const ALL: u64 = GROUPS.end - GROUPS.start;
 
 /// Far from both ends of the line.
-const MIDDLE: GroupId = GroupId(30);
+pub(super) const MIDDLE: GroupId = GroupId(30);
 
-fn used() -> Cluster {
+pub(super) fn used() -> Cluster {
     let mut cluster = Cluster::new(3);
     for group in GROUPS.map(GroupId) {
         cluster.host_everywhere(group);
@@ -31,7 +31,7 @@ fn restart(cluster: &mut Cluster) {
     GROUPS.for_each(|group| cluster.host_everywhere(GroupId(group)));
 }
 
-fn leaders(cluster: &Cluster) -> u64 {
+pub(super) fn leaders(cluster: &Cluster) -> u64 {
     (1..=3).map(|it| cluster.report(it).gauges.leaders).sum()
 }
 
@@ -59,7 +59,7 @@ fn the_next_ones_wait_for_a_commit_but_not_for_ever() {
     restart(&mut cluster);
     cluster.drop_appends(true);
     cluster.run(2 * SECOND);
-    assert!((1..=3 * count(RESUMPTIONS_AT_ONCE.get())).contains(&leaders(&cluster)));
+    assert!((1..=3 * count(ELECTIONS_AT_ONCE.get())).contains(&leaders(&cluster)));
     cluster.run_until(|cluster| leaders(cluster) == ALL);
 }
 
@@ -118,7 +118,7 @@ fn a_node_that_was_alone_for_long_still_has_its_line() {
     cluster.run(2 * SECOND);
     let led = cluster.report(1).gauges.leaders;
     assert!(
-        (1..=2 * count(RESUMPTIONS_AT_ONCE.get())).contains(&led),
+        (1..=2 * count(ELECTIONS_AT_ONCE.get())).contains(&led),
         "{led}"
     );
     cluster.drop_appends(false);

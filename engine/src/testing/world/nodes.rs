@@ -149,7 +149,7 @@ impl World {
             },
             peer_window_bytes: self.plan.peer_window_bytes,
             backlog_bytes: self.plan.backlog_bytes,
-            resumptions_at_once: self.plan.resumptions_at_once,
+            elections_at_once: self.plan.elections_at_once,
             controller: (shard == ShardId(0)).then_some(controller),
             last_known_wall_ms: self.nodes[&id].last_known_wall_ms,
         }

@@ -1,0 +1,94 @@
+//! Node 1 leads more partitions than elect at a time, and is lost.
+
+use super::cluster::{Cluster, ELECTIONS_AT_ONCE};
+use super::resumption::{ALL, GROUPS, used};
+use super::{SECOND, node, produce};
+use crate::counters::count;
+use crate::ops::GroupId;
+
+fn idle() -> Cluster {
+    let mut cluster = used();
+    cluster.run(11 * SECOND);
+    assert_eq!(cluster.report(1).gauges.leaders, ALL);
+    cluster
+}
+
+fn taken_over(cluster: &Cluster) -> u64 {
+    (2..=3).map(|it| cluster.report(it).gauges.leaders).sum()
+}
+
+/// No election ends, so all but the first stand in line.
+fn stuck(mut cluster: Cluster) -> Cluster {
+    cluster.cut(1);
+    cluster.drop_appends(true);
+    cluster.run(2 * SECOND);
+    cluster
+}
+
+#[test]
+fn few_elect_at_a_time_and_the_next_when_those_are_done() {
+    let mut cluster = stuck(idle());
+    assert_eq!(taken_over(&cluster), 2 * count(ELECTIONS_AT_ONCE.get()));
+    cluster.drop_appends(false);
+    cluster.run(3 * SECOND);
+    assert_eq!(taken_over(&cluster), ALL);
+}
+
+#[test]
+fn elections_that_never_end_do_not_hold_the_line_for_ever() {
+    stuck(idle()).run_until(|cluster| taken_over(cluster) > ALL / 2);
+}
+
+#[test]
+fn what_was_written_to_goes_ahead() {
+    let mut cluster = idle();
+    let written = [21, 22, 23].map(GroupId);
+    for group in written {
+        cluster.submit_to(1, group, produce("b"));
+    }
+    cluster.run(SECOND);
+    let cluster = stuck(cluster);
+    for group in written {
+        assert!(
+            cluster.leads(2, group) || cluster.leads(3, group),
+            "{group}"
+        );
+    }
+}
+
+#[test]
+fn a_leader_that_is_back_keeps_those_who_stood_in_line() {
+    let mut cluster = idle();
+    cluster.cut(1);
+    cluster.drop_appends(true);
+    cluster.run(SECOND * 11 / 10);
+    cluster.mend(1);
+    cluster.run(SECOND / 2);
+    cluster.drop_appends(false);
+    cluster.run(10 * SECOND);
+    assert_eq!(taken_over(&cluster), 2 * count(ELECTIONS_AT_ONCE.get()));
+}
+
+#[test]
+fn a_voter_whose_disk_stands_still_holds_up_only_those_who_need_it() {
+    let mut cluster = Cluster::new(4);
+    let mut healthy = 0;
+    for group in GROUPS.map(GroupId) {
+        let replicas = match group.0 % 3 {
+            0 => [1, 2, 3],
+            1 => [1, 2, 4],
+            _ => [1, 3, 4],
+        };
+        healthy += u64::from(!replicas.contains(&4));
+        let replicas = replicas.map(node);
+        for id in replicas {
+            cluster.host_among(id, group, replicas.to_vec());
+        }
+        cluster.submit_to(1, group, produce("a"));
+    }
+    cluster.run(SECOND);
+    cluster.stall(4, true);
+    cluster.cut(1);
+    cluster.run(4 * SECOND);
+    assert_eq!(taken_over(&cluster), healthy);
+}

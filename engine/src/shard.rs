@@ -18,6 +18,7 @@ mod early;
 mod elections;
 mod groups;
 mod kept;
+mod lateness;
 mod links;
 mod peers;
 mod pulse;
@@ -49,6 +50,7 @@ use crate::wall_clock::WallClock;
 use crate::windows::Windows;
 
 pub use config::{ShardConfig, Timing};
+pub(crate) use lateness::Lateness;
 
 use early::EarlyPreVotes;
 use elections::{Elections, LineId};
@@ -90,6 +92,7 @@ pub struct Shard<S: Storage, V: Service> {
     /// The groups that are led here, as of when they were stepped last.
     led: BTreeSet<GroupId>,
     timeouts: Timeouts,
+    lateness: Lateness,
     links: Links,
     windows: Windows,
     backlogs: Backlogs,
@@ -149,6 +152,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             dirty: BTreeSet::new(),
             led: BTreeSet::new(),
             timeouts: Timeouts::default(),
+            lateness: Lateness::default(),
             kept: Kept::default(),
             service,
             ops: OpQueue::new(),
@@ -195,6 +199,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             };
         }
         let now = self.wall_clock.look(now);
+        self.lateness.begin_turn(now.monotonic, &self.config.timing);
         self.take_events(now);
         self.store.shrink_cache(scarce(self.pool.budget()));
         self.service.handle_turn(now, &mut self.ops);
@@ -208,9 +213,14 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.forget_idle_producers();
         let service_due = self.service.next_timeout();
         let more_service = service_due.is_some_and(|due| due <= now.monotonic);
+        let next_deadline = self.next_deadline(now.monotonic, service_due);
+        let more = more_inputs || more_timeouts || more_rounds || more_service;
+        let due = next_deadline.map(|due| due.max(now.monotonic));
+        self.lateness
+            .end_turn(if more { Some(now.monotonic) } else { due });
         Turn {
-            next_deadline: self.next_deadline(now.monotonic, service_due),
-            more: more_inputs || more_timeouts || more_rounds || more_service,
+            next_deadline,
+            more,
         }
     }
 
@@ -456,7 +466,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             }
             let partition = self.partitions.get(&group);
             let is_looked_after = is_heard || partition.is_some_and(|it| it.is_waited_for());
-            match partition.and_then(|it| it.next_timeout(is_heard)) {
+            match partition.and_then(|it| it.next_timeout(is_heard, &self.lateness)) {
                 // A beat, or its answer, has moved it to later.
                 Some(due) if due > now.monotonic && !must_look => {
                     self.timeouts.set(group, Some(due));
@@ -522,7 +532,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let mut is_led = false;
         if let Some(partition) = self.partitions.get_mut(&group) {
             self.kept.review(partition);
-            due = partition.next_timeout(false);
+            due = partition.next_timeout(false, &self.lateness);
             is_led = partition.is_leader();
             if let Some(urgency) = partition.urgency() {
                 self.line_up(LineId::Started, group, urgency);
@@ -542,7 +552,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         // It would call for another turn after each step.
         let is_overdue = due.is_some_and(|due| due <= now.monotonic);
         if is_overdue && self.is_heard(group) && self.store.first_hole(group).is_none() {
-            due = self.partitions[&group].next_timeout(true);
+            due = self.partitions[&group].next_timeout(true, &self.lateness);
         }
         self.timeouts.set(group, due);
     }
@@ -584,6 +594,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             effects: &mut self.effects,
             windows: &mut self.windows,
             backlogs: &self.backlogs,
+            lateness: &self.lateness,
             owner_state: &owner_state,
         };
         act(partition, &mut env);

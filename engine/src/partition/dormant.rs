@@ -17,6 +17,7 @@ use highwater_log::storage::Storage;
 use super::candidacy::{Candidacy, Urgency};
 use super::{Env, Partition};
 use crate::ops::{CONTROLLER, Op};
+use crate::shard::Lateness;
 
 /// Enough for an election while thousands of others go on.
 const HEAD_START: Duration = Duration::from_secs(2);
@@ -47,7 +48,7 @@ impl Partition {
     }
 
     /// When consensus is to be told that time has passed.
-    pub(super) fn raft_timeout(&self) -> Option<Duration> {
+    pub(super) fn raft_timeout(&self, lateness: &Lateness) -> Option<Duration> {
         let at = self.raft.next_timeout()?;
         let after = |head_start| {
             Some(self.campaign_heard_at? + head_start + STAGGER * self.rank(self.raft.node()))
@@ -62,7 +63,7 @@ impl Partition {
         } else {
             self.defers_until()
         };
-        Some(at.max(not_before))
+        Some(lateness.put_off(at.max(not_before)))
     }
 
     /// How many replicas are preferred to this one.

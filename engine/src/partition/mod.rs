@@ -43,6 +43,7 @@ use crate::io::{LeaderHint, Now, ShardId, Ticket};
 use crate::ops::{GroupConfig, GroupId, GroupSpec, OpId, OpResult, ReplicaStatus};
 use crate::peer::Section;
 use crate::positions::{self, Positions};
+use crate::shard::Lateness;
 use crate::windows::Windows;
 
 pub(crate) use backlog::Backlogs;
@@ -88,6 +89,7 @@ pub(crate) struct Env<'a, S: Storage> {
     pub(crate) effects: &'a mut Effects,
     pub(crate) windows: &'a mut Windows,
     pub(crate) backlogs: &'a Backlogs,
+    pub(crate) lateness: &'a Lateness,
     /// The state of a group's owner and the last entry that it includes, if it keeps any.
     pub(crate) owner_state: &'a dyn Fn(GroupId) -> Option<(LogIndex, Buffer)>,
 }
@@ -292,12 +294,12 @@ impl Partition {
 
     /// When it is to be looked at again, if nothing happens before. `is_heard`: it leads, and need
     /// not look by itself whether a quorum hears it.
-    pub(crate) fn next_timeout(&self, is_heard: bool) -> Option<Duration> {
+    pub(crate) fn next_timeout(&self, is_heard: bool, lateness: &Lateness) -> Option<Duration> {
         if self.frozen.is_some() {
             return None;
         }
         let is_asleep = self.is_waited_for() || is_heard;
-        let election = self.raft_timeout().filter(|_| !is_asleep);
+        let election = self.raft_timeout(lateness).filter(|_| !is_asleep);
         let retention = self.is_leader().then_some(self.retention_due);
         let held_until = self.waiting.held_until();
         let (giving_back, round) = (self.next_giving_back(), self.next_round());
@@ -466,7 +468,7 @@ impl Partition {
             return;
         }
         if self
-            .raft_timeout()
+            .raft_timeout(env.lateness)
             .is_some_and(|at| at <= env.now.monotonic)
         {
             self.raft.handle_timeout(env.now.monotonic);

@@ -320,7 +320,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
     /// The group is looked at again when it is due, though its rows may have stood so far.
     pub(super) fn wait_for(&mut self, group: GroupId) {
         let partition = self.partitions.get(&group);
-        let due = partition.and_then(|it| it.next_timeout(false));
+        let due = partition.and_then(|it| it.next_timeout(false, &self.lateness));
         if due.is_some() && !mutant!(UnheardLeaderUnwatched) {
             self.timeouts.set(group, due);
         }

@@ -82,17 +82,6 @@ impl Kept {
         rounds.copied().collect()
     }
 
-    /// One that was not heard for so long.
-    fn silent(&self, now: Duration, patience: Duration) -> Option<KeptId> {
-        let &(heard, id) = self.by_heard.first()?;
-        (heard + patience <= now).then_some(id)
-    }
-
-    /// When the first will have been silent for so long.
-    pub(super) fn next_silent(&self, patience: Duration) -> Option<Duration> {
-        self.by_heard.first().map(|&(heard, _)| heard + patience)
-    }
-
     /// A round is repeated.
     pub(super) fn hear(&mut self, id: KeptId, now: Duration) {
         if let Some(round) = self.rounds.get_mut(&id) {
@@ -178,7 +167,8 @@ impl<S: Storage, V: Service> Shard<S, V> {
             }
             if !stands {
                 odd.insert(at);
-                self.timeouts.set(kept.group, partition.next_timeout(false));
+                self.timeouts
+                    .set(kept.group, partition.next_timeout(false, &self.lateness));
             }
         }
         let round = KeptRound {
@@ -265,8 +255,9 @@ impl<S: Storage, V: Service> Shard<S, V> {
         if mutant!(KeptForEver) {
             return;
         }
-        let patience = self.config.timing.election_timeout_min;
-        while let Some(id) = self.kept.silent(now.monotonic, patience) {
+        while self.next_let_go().is_some_and(|due| due <= now.monotonic)
+            && let Some(&(_, id)) = self.kept.by_heard.first()
+        {
             self.counters.repeats_missed += 1;
             self.let_go(id);
         }
@@ -274,8 +265,9 @@ impl<S: Storage, V: Service> Shard<S, V> {
 
     /// When that is to be looked at.
     pub(super) fn next_let_go(&self) -> Option<Duration> {
-        self.kept
-            .next_silent(self.config.timing.election_timeout_min)
+        let &(heard, _) = self.kept.by_heard.first()?;
+        let due = heard + self.config.timing.election_timeout_min;
+        Some(self.lateness.put_off(due))
     }
 
     /// A round is kept no longer.
@@ -290,7 +282,8 @@ impl<S: Storage, V: Service> Shard<S, V> {
             if let Some(place) = partition.kept_place().filter(|place| place.id == id) {
                 round.tell(partition, place);
                 partition.set_kept_place(None);
-                self.timeouts.set(kept.group, partition.next_timeout(false));
+                self.timeouts
+                    .set(kept.group, partition.next_timeout(false, &self.lateness));
             }
         }
     }

@@ -297,6 +297,12 @@ impl Cluster {
         moved
     }
 
+    /// All stand still for a while, and then have one turn.
+    pub(super) fn round_after(&mut self, time: Duration) {
+        self.now += time;
+        self.round();
+    }
+
     /// One turn of a node after some time. Gives how long it may sleep then; what has come out stays
     /// for the next round.
     pub(super) fn turn_after(&mut self, number: u32, time: Duration) -> Duration {

@@ -1,10 +1,15 @@
-//! Node 1 leads more partitions than elect at a time, and is lost.
+//! Node 1 leads more partitions than elect at a time, and is lost, or late.
+
+use std::time::Duration;
 
 use super::cluster::{Cluster, ELECTIONS_AT_ONCE};
-use super::resumption::{ALL, GROUPS, used};
+use super::resumption::{ALL, GROUPS, MIDDLE, used};
 use super::{SECOND, node, produce};
 use crate::counters::count;
 use crate::ops::GroupId;
+
+/// Longer than the shortest election timeout, and two of them longer than the longest.
+const SLOW_TURN: Duration = SECOND;
 
 fn idle() -> Cluster {
     let mut cluster = used();
@@ -91,4 +96,32 @@ fn a_voter_whose_disk_stands_still_holds_up_only_those_who_need_it() {
     cluster.cut(1);
     cluster.run(4 * SECOND);
     assert_eq!(taken_over(&cluster), healthy);
+}
+
+#[test]
+fn nodes_that_are_all_late_depose_nobody_and_are_as_quick_as_ever_afterwards() {
+    let mut cluster = idle();
+    let before = cluster.report(1);
+    for _ in 0..20 {
+        cluster.submit_to(1, MIDDLE, produce("b"));
+        (0..4).for_each(|_| cluster.round_after(SLOW_TURN));
+        assert_eq!(cluster.report(1).gauges.leaders, ALL);
+    }
+    assert_eq!(
+        cluster.report(1).partitions.elections,
+        before.partitions.elections
+    );
+    assert_eq!(cluster.report(2).shard.repeats_missed, 0);
+    cluster.run(3 * SECOND);
+    cluster.cut(1);
+    cluster.run(SECOND);
+    assert!(taken_over(&cluster) > 0);
+}
+
+#[test]
+fn nodes_that_stay_late_still_replace_a_lost_leader() {
+    let mut cluster = idle();
+    cluster.cut(1);
+    (0..120).for_each(|_| cluster.round_after(SLOW_TURN));
+    assert_eq!(taken_over(&cluster), ALL);
 }

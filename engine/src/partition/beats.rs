@@ -33,6 +33,10 @@ impl Partition {
         (self.is_leader() && !self.is_silent()).then(|| self.raft.term())
     }
 
+    pub(crate) fn term(&self) -> Term {
+        self.raft.term()
+    }
+
     /// Whether `node` has a replica of it too.
     pub(crate) fn is_on(&self, node: NodeId) -> bool {
         self.raft.membership().contains(node)

@@ -11,7 +11,8 @@
 //! What makes it mean the same:
 //! - All that could make a row say something else steps the group, and whatever is stepped is looked
 //!   at before the next beat leaves: its row is sent again. If it is not led any more, or in another
-//!   term, the whole part is given up, so that nobody goes on to hear a leader that is none.
+//!   term, the whole part is given up, so that nobody goes on to hear a leader that is none. A large
+//!   part has some beats' respite if a later term has begun: to the follower those are late beats of the old one.
 //! - The follower looks at a group too whenever it is stepped, and at those that wait for their step
 //!   before it answers. Those whose row would do more than to tell that the leader is alive are
 //!   given the row whenever it is repeated, as if it had come, and what they have to say against it
@@ -27,7 +28,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_consensus::{BeatException, BeatRound, BeatRow, Lane, NodeId, Session};
+use highwater_consensus::{BeatException, BeatRound, BeatRow, Lane, NodeId, Session, Term};
 use highwater_log::storage::Storage;
 
 use super::Shard;
@@ -96,10 +97,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
         }
         for group in watched {
             let partition = self.partitions.get(&group);
-            let led_in = partition.and_then(|it| it.leads_in());
+            let is_led = partition.is_some_and(|it| it.leads_in().is_some());
+            let term = partition.map_or(Term::ZERO, |it| it.term());
             let standing = self.links.standing(to);
             let standing = standing.filter(|_| !mutant!(LostRowsRepeated));
-            for part in standing.map_or(Vec::new(), |it| it.outlived(group, led_in)) {
+            for part in standing.map_or(Vec::new(), |it| it.outlived(group, term, is_led)) {
                 self.give_up(to, part);
             }
         }
@@ -237,19 +239,12 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.let_stand(now, from, PartId { round, shard }, &confirmed);
     }
 
-    /// What a shard has confirmed of a round that it was to keep stands from now on. Not if one of
-    /// the groups is not led any more: that it was, must not be repeated.
+    /// What a shard has confirmed of a round that it was to keep stands from now on.
     fn let_stand(&mut self, now: Now, from: NodeId, part: PartId, confirmed: &[(u32, GroupId)]) {
         let Some(rows) = self.links.take_kept_rows(from, part, confirmed) else {
             return;
         };
-        let is_led = |group: &GroupId, row: &BeatRow| {
-            let partition = self.partitions.get(group);
-            partition.and_then(|it| it.leads_in()) == Some(row.term)
-        };
-        if rows.iter().all(|(_, group, row)| is_led(group, row))
-            && let Some(standing) = self.links.standing(from)
-        {
+        if let Some(standing) = self.links.standing(from) {
             standing.stand(now.monotonic, part, &rows);
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use highwater_consensus::{BeatRound, BeatRow, Term};
 use rustc_hash::FxHashMap;
 
+use crate::counters::count;
 use crate::ops::GroupId;
 
 /// For how many beats a row must have said the same before the peer is to keep it, and how often
@@ -17,6 +18,13 @@ const SETTLED_BEATS: u64 = 4;
 /// After how many beats without an answer a part is given up, and its rows are sent again. The
 /// peer has let go of it by then, and whoever hangs there is to be found out row by row.
 const UNANSWERED_MAX: usize = 8;
+
+/// A part with a row of a term that is over is repeated for one more beat for so many rows that stand in it. Else,
+/// while a shard hands over one group after the other, all its rows would go with every beat.
+const ROWS_PER_BEAT_OF_RESPITE: usize = 64;
+
+/// For so many beats a follower may go on to hear the old leader, if it hears nothing of the new term.
+const RESPITE_BEATS_MAX: usize = 16;
 
 /// The rows of one round that one shard of the peer has confirmed and keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +42,8 @@ struct Part {
     /// The rounds that repeat it and are not answered.
     unanswered: VecDeque<BeatRound>,
     answered_at: Duration,
+    /// The beat at which it is given up, for a row whose term is over.
+    ends_at: Option<u64>,
 }
 
 /// A row that a peer keeps.
@@ -109,21 +119,34 @@ impl Standing {
     }
 
     /// A beat begins: the parts that need not be repeated any more, since nobody has answered them
-    /// for long, or nothing is left of them.
+    /// for long, nothing is left of them, or their respite is over.
     pub(super) fn begin_beat(&mut self) -> Vec<PartId> {
         self.beats += 1;
-        let is_over = |part: &Part| part.unanswered.len() >= UNANSWERED_MAX || part.standing == 0;
+        let is_over = |part: &Part| {
+            part.unanswered.len() >= UNANSWERED_MAX
+                || part.standing == 0
+                || part.ends_at == Some(self.beats)
+        };
         let parts = self.parts.iter().filter(|(_, part)| is_over(part));
         parts.map(|(id, _)| *id).collect()
     }
 
-    /// The parts that would go on to speak for a group that is not led any more, or is led in
-    /// another term than its row says.
-    pub(super) fn outlived(&self, group: GroupId, led_in: Option<Term>) -> Vec<PartId> {
+    /// The parts to give up now, of those that would go on to speak for a group that is not led any more, or in
+    /// another term. Only by that can followers miss a leader; but of a later `term` they hear anyway.
+    pub(super) fn outlived(&mut self, group: GroupId, term: Term, is_led: bool) -> Vec<PartId> {
         let stood = self.stood.get(&group).map(|it| (it.part, it.row.term));
         let left = self.left.get(&group).into_iter().flatten().copied();
-        let outlived = left.chain(stood).filter(|&(_, term)| led_in != Some(term));
-        outlived.map(|(part, _)| part).collect()
+        let mut outlived = Vec::new();
+        for (id, of) in left.chain(stood).filter(|it| !is_led || it.1 != term) {
+            match self.parts.get_mut(&id) {
+                Some(part) if of < term && part.standing >= ROWS_PER_BEAT_OF_RESPITE => {
+                    let beats = RESPITE_BEATS_MAX.min(part.standing / ROWS_PER_BEAT_OF_RESPITE);
+                    part.ends_at.get_or_insert(self.beats + count(beats));
+                }
+                _ => outlived.push(id),
+            }
+        }
+        outlived
     }
 
     /// How the row of a watched group is to be sent; `row` is what stands, if anything does.
@@ -201,6 +224,8 @@ impl Standing {
         for &(_, group, row) in rows {
             self.leave(group);
             self.stood.insert(group, Stood { part: id, row });
+            // It may have ceased to be led since the row left.
+            self.watch(group);
         }
         let part = Part {
             groups: rows
@@ -210,6 +235,7 @@ impl Standing {
             standing: rows.len(),
             unanswered: VecDeque::new(),
             answered_at: now,
+            ends_at: None,
         };
         self.parts.insert(id, part);
     }

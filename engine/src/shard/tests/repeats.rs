@@ -335,3 +335,48 @@ fn a_leader_whose_rows_stood_steps_down_though_batches_keep_coming() {
     }
     assert!(!cluster.status(1).is_leader);
 }
+
+/// Enough for a respite of eight beats.
+const MANY: u64 = 560;
+
+/// As [`idle`], in a large part.
+fn idle_among_many() -> Cluster {
+    let mut cluster = idle();
+    for group in (100..100 + MANY).map(GroupId) {
+        cluster.host_everywhere(group);
+        cluster.submit_to(1, group, Op::Barrier);
+        cluster.run_until(|cluster| cluster.leads(1, group));
+    }
+    cluster.run(3 * SECOND);
+    cluster
+}
+
+#[test]
+fn to_hand_over_one_group_after_the_other_does_not_have_all_rows_sent_with_every_beat() {
+    let mut cluster = idle_among_many();
+    let (rows, beats) = (rows_sent(&cluster), 36);
+    for group in (100..100 + beats).map(GroupId) {
+        cluster.submit_to(1, group, Op::Transfer { to: None });
+        cluster.run(Timing::default().heartbeat_interval);
+        assert!(!cluster.leads(1, group));
+    }
+    let each = (rows_sent(&cluster) - rows) / MANY / 2;
+    assert!(each < beats / 2, "{each} times");
+}
+
+#[test]
+fn who_has_missed_a_new_term_does_not_hear_the_old_leader_for_ever() {
+    let mut cluster = idle_among_many();
+    cluster.cut(3);
+    cluster.submit(
+        1,
+        Op::Transfer {
+            to: Some(super::node(2)),
+        },
+    );
+    cluster.run_until(|cluster| cluster.status(2).is_leader);
+    cluster.cut(2);
+    cluster.mend(3);
+    cluster.run(4 * SECOND);
+    assert!(cluster.status(1).is_leader || cluster.status(3).is_leader);
+}

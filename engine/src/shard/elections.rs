@@ -6,7 +6,7 @@
 //!
 //! So there are lines. Replicas that were found on the disk stand in one before they campaign (`partition/dormant.rs`).
 //! Any other asks for pre-votes when it likes, and lines up when it is granted one (`partition/candidacy.rs`): who
-//! cannot win takes nobody's place. Each voter has a line of its own, so one whose disk stands still holds up only
+//! gets none takes nobody's place. Each voter has a line of its own, so one whose disk stands still holds up only
 //! those who need it. Whoever hears of a leader meanwhile has no need of its turn.
 
 use std::collections::BTreeMap;

@@ -16,8 +16,9 @@ use highwater_record::{Offset, TopicName, TopicPartition};
 use crate::StartAt;
 use crate::cluster::{Broker, Cluster, TopicDescription, wire_name};
 use crate::error::{AdminError, CallError};
+use crate::leaders::ask_leaders;
 use crate::offsets::{OffsetQuery, list_offsets};
-use crate::quorum::{QuorumDescription, describe_quorums};
+use crate::quorum::{QuorumDescription, QuorumQuery};
 
 /// How long the cluster may take to carry out a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -268,7 +269,8 @@ impl Admin {
         &self,
         partitions: &[TopicPartition],
     ) -> Vec<Result<QuorumDescription, CallError>> {
-        describe_quorums(&self.cluster, partitions).await
+        let queries: Vec<_> = partitions.iter().cloned().map(QuorumQuery).collect();
+        ask_leaders(&self.cluster, &queries).await
     }
 
     /// Changes configurations of a topic; those that are not named stay as they are.
@@ -345,8 +347,8 @@ impl Admin {
         Ok(answer.expect("one question has one answer")?)
     }
 
-    /// As [`offset`](Admin::offset) for many partitions: an answer for each, in order. Each leader
-    /// is asked once, and all of them at the same time.
+    /// As [`offset`](Admin::offset) for many partitions: an answer for each, in order. They may be in any
+    /// order, and repeat. All leaders are asked at the same time.
     pub async fn offsets(
         &self,
         partitions: &[TopicPartition],

@@ -17,6 +17,7 @@ mod cluster;
 mod connection;
 mod consumer;
 mod error;
+mod leaders;
 mod offsets;
 mod producer;
 mod questions;

@@ -1,20 +1,13 @@
 //! How far the replicas of partitions are.
 
-use std::collections::BTreeMap;
-
+use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeQuorumRequest, DescribeQuorumResponse, QuorumPartition, QuorumPartitionResponse,
     QuorumTopic,
 };
-use highwater_protocol::{ApiKey, ErrorCode};
 use highwater_record::{Offset, TopicPartition};
 
-use crate::cluster::{Cluster, wire_name};
-use crate::error::CallError;
-use crate::offsets::no_leader;
-
-/// How many partitions one request asks about; more are asked in several.
-const PARTITIONS_PER_REQUEST_MAX: usize = 1_000;
+use crate::leaders::{Answers, PartitionQuery, by_topic};
 
 /// A partition's replicas, as its leader knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,81 +44,46 @@ impl QuorumDescription {
     }
 }
 
-/// Asks the leaders that the metadata names; an answer for each partition, in order.
-pub(crate) async fn describe_quorums(
-    cluster: &Cluster,
-    partitions: &[TopicPartition],
-) -> Vec<Result<QuorumDescription, CallError>> {
-    let metadata = cluster.metadata();
-    let mut by_leader: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
-    for (index, of) in partitions.iter().enumerate() {
-        if let Some(leader) = metadata.leader(&of.topic, of.partition) {
-            by_leader.entry(leader).or_default().push(index);
-        }
+/// How far are the replicas of this partition?
+#[derive(Debug)]
+pub(crate) struct QuorumQuery(pub(crate) TopicPartition);
+
+impl PartitionQuery for QuorumQuery {
+    type Request = DescribeQuorumRequest;
+    type Answer = QuorumDescription;
+
+    const PER_REQUEST_MAX: usize = 1_000;
+
+    fn partition(&self) -> &TopicPartition {
+        &self.0
     }
-    let mut answers = vec![Err(no_leader()); partitions.len()];
-    for (leader, indexes) in by_leader {
-        for indexes in indexes.chunks(PARTITIONS_PER_REQUEST_MAX) {
-            let asked: Vec<&TopicPartition> = indexes.iter().map(|&at| &partitions[at]).collect();
-            let told = ask_leader(cluster, leader, &asked).await;
-            for (&index, answer) in indexes.iter().zip(told) {
-                answers[index] = answer;
+
+    fn request(queries: &[&Self]) -> DescribeQuorumRequest {
+        let part = |query: &Self| QuorumPartition::default().with_partition_index(query.index());
+        let topics = by_topic(queries, part).map(|(name, parts)| {
+            QuorumTopic::default()
+                .with_topic_name(name)
+                .with_partitions(parts)
+        });
+        DescribeQuorumRequest::default().with_topics(topics.collect())
+    }
+
+    fn answers(response: &DescribeQuorumResponse) -> Result<Answers<'_, Self::Answer>, ErrorCode> {
+        ErrorCode::from_code(response.error_code).into_result()?;
+        let mut answers = Answers::new();
+        for topic in &response.topics {
+            for part in &topic.partitions {
+                answers.insert(
+                    (topic.topic_name.as_str(), part.partition_index),
+                    described(part),
+                );
             }
         }
+        Ok(answers)
     }
-    answers
 }
 
-async fn ask_leader(
-    cluster: &Cluster,
-    leader: i32,
-    partitions: &[&TopicPartition],
-) -> Vec<Result<QuorumDescription, CallError>> {
-    let (connection, answer) = match cluster.call_broker(leader, &request(partitions)).await {
-        Ok(answered) => answered,
-        Err(error) => return vec![Err(error); partitions.len()],
-    };
-    let refused = |error| connection.refused(ApiKey::DescribeQuorum, error);
-    let top = ErrorCode::from_code(answer.error_code).into_result();
-    if let Err(error) = top {
-        return vec![Err(refused(error)); partitions.len()];
-    }
-    partitions
-        .iter()
-        .map(|of| described(find(&answer, of)).map_err(refused))
-        .collect()
-}
-
-fn request(partitions: &[&TopicPartition]) -> DescribeQuorumRequest {
-    let mut topics: Vec<QuorumTopic> = Vec::new();
-    for of in partitions {
-        let index = i32::try_from(of.partition).unwrap_or(i32::MAX);
-        let partition = QuorumPartition::default().with_partition_index(index);
-        let name = wire_name(&of.topic);
-        match topics.last_mut().filter(|topic| topic.topic_name == name) {
-            Some(topic) => topic.partitions.push(partition),
-            None => topics.push(
-                QuorumTopic::default()
-                    .with_topic_name(name)
-                    .with_partitions(vec![partition]),
-            ),
-        }
-    }
-    DescribeQuorumRequest::default().with_topics(topics)
-}
-
-fn find<'a>(
-    answer: &'a DescribeQuorumResponse,
-    of: &TopicPartition,
-) -> Option<&'a QuorumPartitionResponse> {
-    let mut topics = answer.topics.iter();
-    let topic = topics.find(|topic| **topic.topic_name == *of.topic.as_str())?;
-    let mut partitions = topic.partitions.iter();
-    partitions.find(|found| u32::try_from(found.partition_index) == Ok(of.partition))
-}
-
-fn described(found: Option<&QuorumPartitionResponse>) -> Result<QuorumDescription, ErrorCode> {
-    let found = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+fn described(found: &QuorumPartitionResponse) -> Result<QuorumDescription, ErrorCode> {
     ErrorCode::from_code(found.error_code).into_result()?;
     let voters = found.current_voters.iter().map(|voter| ReplicaProgress {
         broker: voter.replica_id.0,
@@ -163,10 +121,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_refused_is_an_error() {
-        assert_eq!(described(None), Err(ErrorCode::UnknownTopicOrPartition));
+    fn what_is_refused_is_an_error() {
         let code = ErrorCode::NotLeaderOrFollower;
         let refused = QuorumPartitionResponse::default().with_error_code(code.code());
-        assert_eq!(described(Some(&refused)), Err(code));
+        assert_eq!(described(&refused), Err(code));
     }
 }

@@ -230,6 +230,22 @@ async fn the_offsets_of_many_partitions_take_one_request_to_each_leader() {
 }
 
 #[tokio::test]
+async fn offsets_may_be_asked_for_in_any_order_and_twice() {
+    let cluster = Cluster::start(1, &[("t", 2), ("u", 1)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().build();
+    send_numbers(&producer, 2, 0..3).await;
+    producer.flush().await;
+    let other = TopicPartition {
+        topic: "u".parse().unwrap(),
+        partition: 0,
+    };
+    let asked = [partition(1), other, partition(0), partition(1)];
+    let answers = client.admin().offsets(&asked, StartAt::Latest).await;
+    assert_eq!(answers, [1, 0, 2, 1].map(|end| Ok(Offset(end))));
+}
+
+#[tokio::test]
 async fn a_consumer_is_a_stream() {
     let cluster = Cluster::start(2, &[("t", 2)], 1).await;
     let client = connect(&cluster).await;

@@ -750,11 +750,15 @@ impl State {
 
     fn list_offsets(&mut self, broker: usize, request: &ListOffsetsRequest) -> ListOffsetsResponse {
         self.listed += 1;
+        let mut named = std::collections::HashSet::new();
         let mut topics = Vec::new();
         for topic in &request.topics {
             let mut partitions = Vec::new();
             for asked in &topic.partitions {
-                let found = self.led(broker, &topic.name, asked.partition_index);
+                let found = match named.insert((&topic.name, asked.partition_index)) {
+                    true => self.led(broker, &topic.name, asked.partition_index),
+                    false => Err(ErrorCode::InvalidRequest),
+                };
                 let found = found.map(|log| match asked.timestamp {
                     -2 => i64::try_from(log.start).unwrap(),
                     -1 => i64::try_from(log.end).unwrap(),

@@ -197,6 +197,16 @@ impl Raft {
         }
     }
 
+    /// Whether a pre-vote for `term` that `from` grants would make it a candidate: for a driver that paces elections.
+    #[must_use]
+    pub fn is_deciding_pre_vote(&self, from: NodeId, term: Term) -> bool {
+        let Role::PreCandidate(campaign) = &self.role else {
+            return false;
+        };
+        let grants = |voter| voter == from || campaign.granted.contains(voter);
+        Some(term) == self.hard.term.next() && self.config.membership.has_quorum(grants)
+    }
+
     fn count_vote(&mut self, now: Duration, from: NodeId) {
         if let Role::Candidate(campaign) = &mut self.role {
             assert!(self.writes.is_durable(campaign.write));

@@ -206,6 +206,29 @@ fn only_a_pre_candidate_campaigns_again() {
 }
 
 #[test]
+fn the_pre_vote_that_completes_a_quorum_is_known_beforehand() {
+    let mut cluster = Cluster::new(5);
+    cluster.isolate(1);
+    cluster.campaign(1);
+    // Of an earlier campaign, twice of one voter, and one too many.
+    for (from, t, decides) in [
+        (2, 1, false),
+        (3, 0, false),
+        (2, 1, false),
+        (3, 1, true),
+        (4, 1, false),
+    ] {
+        let before = cluster.raft(1).role();
+        assert_eq!(
+            cluster.raft(1).is_deciding_pre_vote(node(from), term(t)),
+            decides
+        );
+        cluster.inject(from, 1, pre_vote_reply(t, true)).unwrap();
+        assert_eq!(cluster.raft(1).role() != before, decides);
+    }
+}
+
+#[test]
 fn p08d_pre_votes_of_a_term_that_is_over_elect_nobody() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(1);

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use highwater_consensus::RoleKind;
+use highwater_consensus::{NodeId, RoleKind, Term};
 use highwater_log::storage::Storage;
 
 use super::{Env, Partition};
@@ -17,7 +17,7 @@ const WRITTEN_FOR: Duration = Duration::from_secs(10);
 /// Whether a replica may stand for election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Candidacy {
-    /// It has not been granted a pre-vote.
+    /// It has not been granted a quorum of pre-votes.
     Open,
     /// It has, and asks for no more `until` then.
     InLine { until: Duration },
@@ -53,6 +53,10 @@ impl Partition {
             && self.candidacy != Candidacy::Nominated
             && self.group != CONTROLLER
             && !self.is_frozen()
+    }
+
+    pub(crate) fn is_deciding_pre_vote(&self, from: NodeId, term: Term) -> bool {
+        self.raft.is_deciding_pre_vote(from, term)
     }
 
     pub(crate) fn urgency_of_campaign(&self, now: Duration) -> Urgency {

@@ -5,8 +5,8 @@
 //! outlast election timeouts, and each election cause more, without end.
 //!
 //! So there are lines. Replicas that were found on the disk stand in one before they campaign (`partition/dormant.rs`).
-//! Any other asks for pre-votes when it likes, and lines up when it is granted one (`partition/candidacy.rs`): who
-//! gets none takes nobody's place. Each voter has a line of its own, so one whose disk stands still holds up only
+//! Any other asks for pre-votes when it likes, and lines up with the one that completes a quorum (`partition/candidacy.rs`): who
+//! gets too few takes nobody's place. Each voter has a line of its own, so one whose disk stands still holds up only
 //! those who need it. Whoever hears of a leader meanwhile has no need of its turn.
 
 use std::collections::BTreeMap;
@@ -92,8 +92,15 @@ impl<S: Storage, V: Service> Shard<S, V> {
         message: &Message,
     ) -> bool {
         let id = LineId::Voter(from);
-        match message {
-            Message::PreVoteReply { granted: true, .. } => self.nominate_or_line_up(now, id, group),
+        match *message {
+            Message::PreVoteReply {
+                granted: true,
+                term,
+            } => {
+                let partition = self.partitions.get(&group);
+                let decides = partition.is_some_and(|it| it.is_deciding_pre_vote(from, term));
+                !decides || self.nominate_or_line_up(now, id, group)
+            }
             Message::PreVoteReply { granted: false, .. }
             | Message::VoteReply { granted: false, .. } => {
                 if let Some(line) = self.elections.lines.get_mut(&id) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, ELECTIONS_AT_ONCE};
-use super::resumption::{ALL, GROUPS, MIDDLE, used};
+use super::resumption::{ALL, GROUPS, MIDDLE, used, used_by};
 use super::{SECOND, node, produce};
 use crate::counters::count;
 use crate::ops::GroupId;
@@ -96,6 +96,39 @@ fn a_voter_whose_disk_stands_still_holds_up_only_those_who_need_it() {
     cluster.cut(1);
     cluster.run(4 * SECOND);
     assert_eq!(taken_over(&cluster), healthy);
+}
+
+#[test]
+fn those_who_are_granted_too_few_pre_votes_hold_up_nobody() {
+    let mut cluster = Cluster::new(5);
+    for group in GROUPS.map(GroupId) {
+        let replicas = if group.0 % 4 == 0 { 3 } else { 5 };
+        let replicas: Vec<_> = (1..=replicas).map(node).collect();
+        for &id in &replicas {
+            cluster.host_among(id, group, replicas.clone());
+        }
+        cluster.submit_to(1, group, produce("a"));
+    }
+    cluster.run(SECOND);
+    for lost in [1, 4, 5] {
+        cluster.cut(lost);
+    }
+    cluster.run(3 * SECOND);
+    assert_eq!(taken_over(&cluster), ALL / 4);
+}
+
+#[test]
+fn few_elect_at_a_time_of_five_replicas_too() {
+    let mut cluster = used_by(5);
+    cluster.run(11 * SECOND);
+    cluster.cut(5);
+    let mut cluster = stuck(cluster);
+    let led = |cluster: &Cluster| taken_over(cluster) + cluster.report(4).gauges.leaders;
+    // Three nodes have two lines each.
+    assert!((1..=6 * count(ELECTIONS_AT_ONCE.get())).contains(&led(&cluster)));
+    cluster.drop_appends(false);
+    cluster.run(3 * SECOND);
+    assert_eq!(led(&cluster), ALL);
 }
 
 #[test]

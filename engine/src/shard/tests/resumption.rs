@@ -17,7 +17,11 @@ pub(super) const ALL: u64 = GROUPS.end - GROUPS.start;
 pub(super) const MIDDLE: GroupId = GroupId(30);
 
 pub(super) fn used() -> Cluster {
-    let mut cluster = Cluster::new(3);
+    used_by(3)
+}
+
+pub(super) fn used_by(nodes: u32) -> Cluster {
+    let mut cluster = Cluster::new(nodes);
     for group in GROUPS.map(GroupId) {
         cluster.host_everywhere(group);
         cluster.submit_to(1, group, produce("a"));
@@ -31,7 +35,7 @@ fn restart(cluster: &mut Cluster) {
     GROUPS.for_each(|group| cluster.host_everywhere(GroupId(group)));
 }
 
-pub(super) fn leaders(cluster: &Cluster) -> u64 {
+fn leaders(cluster: &Cluster) -> u64 {
     (1..=3).map(|it| cluster.report(it).gauges.leaders).sum()
 }
 

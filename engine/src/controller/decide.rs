@@ -257,12 +257,13 @@ fn refuse(reason: RefusalReason, message: impl Into<String>) -> Refusal {
 impl Controller {
     /// Decides upon a command. Changes nothing: what follows is to be committed first.
     ///
-    /// New topics get their ids from `random`.
+    /// New topics get their ids from `random`, and if they can a quorum of each partition on nodes that are `reached`.
     #[must_use]
     pub fn decide(
         &self,
         command: &Command,
         defaults: &ClusterDefaults,
+        reached: &BTreeSet<NodeId>,
         random: &mut fastrand::Rng,
     ) -> Decision {
         let (events, answer) = match command {
@@ -271,7 +272,7 @@ impl Controller {
                 topics,
                 validate_only,
             } => {
-                let mut creation = Creation::new(self, topics, defaults, random);
+                let mut creation = Creation::new(self, topics, defaults, reached, random);
                 let answers = topics.iter().map(|topic| creation.create(topic)).collect();
                 let events = if *validate_only {
                     Vec::new()
@@ -434,7 +435,7 @@ struct Creation<'a> {
     state: &'a Controller,
     defaults: &'a ClusterDefaults,
     random: &'a mut fastrand::Rng,
-    placement: Placement,
+    placement: Placement<'a>,
     /// Names that the command has more than once, as nobody knows which was meant.
     doubled: BTreeSet<&'a str>,
     next_group: GroupId,
@@ -452,6 +453,7 @@ impl<'a> Creation<'a> {
         state: &'a Controller,
         topics: &'a [NewTopic],
         defaults: &'a ClusterDefaults,
+        reached: &'a BTreeSet<NodeId>,
         random: &'a mut fastrand::Rng,
     ) -> Creation<'a> {
         let mut seen = BTreeSet::new();
@@ -460,7 +462,7 @@ impl<'a> Creation<'a> {
             state,
             defaults,
             random,
-            placement: Placement::new(state),
+            placement: Placement::new(state, reached),
             doubled: names.filter(|name| !seen.insert(*name)).collect(),
             next_group: state.next_group(),
             topics: state.topics.len(),
@@ -565,8 +567,7 @@ impl<'a> Creation<'a> {
         replication: usize,
     ) -> Result<Vec<Vec<NodeId>>, Refusal> {
         if new.assignment.is_empty() {
-            let place = |_| self.placement.place(replication);
-            return Ok((0..partitions).map(place).collect());
+            return Ok(self.placement.place(partitions, replication));
         }
         let mut assigned = new.assignment.clone();
         assigned.sort_by_key(|assigned| assigned.partition);

@@ -4,6 +4,8 @@
 //! trial, and are taken back before anybody else can look: a copy to try them on would cost as much
 //! as the cluster has partitions.
 
+use std::collections::BTreeSet;
+
 use highwater_consensus::NodeId;
 
 use super::decide::{Answer, ClusterDefaults, Command, PARTITIONS_PER_COMMAND_MAX};
@@ -59,9 +61,10 @@ impl Draft<'_> {
         &mut self,
         command: &Command,
         defaults: &ClusterDefaults,
+        reached: &BTreeSet<NodeId>,
         random: &mut fastrand::Rng,
     ) -> Option<Answer> {
-        let decision = self.state.decide(command, defaults, random);
+        let decision = self.state.decide(command, defaults, reached, random);
         if let Some(record) = decision.record {
             let touched = record.events.iter().map(|it| self.partitions_of(it));
             let partitions = self.partitions + touched.sum::<usize>();

@@ -14,6 +14,7 @@ struct Cluster {
     log: Vec<Vec<u8>>,
     random: Option<fastrand::Rng>,
     defaults: ClusterDefaults,
+    reached: BTreeSet<NodeId>,
 }
 
 impl Cluster {
@@ -29,14 +30,15 @@ impl Cluster {
         let random = self
             .random
             .get_or_insert_with(|| fastrand::Rng::with_seed(1));
-        self.state.decide(command, &self.defaults, random)
+        self.state
+            .decide(command, &self.defaults, &self.reached, random)
     }
 
     /// Decides as many as there is room for in one record.
     fn draft(&mut self, commands: &[Command]) -> (Vec<Answer>, Option<Record>) {
         let random = self.random.as_mut().expect("nodes have registered");
         let mut draft = Draft::new(&mut self.state);
-        let decide = |command| draft.decide(command, &self.defaults, random);
+        let decide = |command| draft.decide(command, &self.defaults, &self.reached, random);
         (commands.iter().map_while(decide).collect(), draft.finish())
     }
 
@@ -65,6 +67,7 @@ impl Cluster {
     }
 
     fn registered(&mut self, node: NodeRegistration) -> Result<(), Refusal> {
+        self.reached.insert(node.node);
         match self.run(&Command::Register(node)) {
             Answer::Registered(answer) => answer,
             other => panic!("{other:?}"),
@@ -85,6 +88,14 @@ impl Cluster {
 
     fn create_one(&mut self, topic: NewTopic) -> Result<CreatedTopic, RefusalReason> {
         self.create(vec![topic]).remove(0)
+    }
+
+    /// The replicas of each partition of a new topic.
+    fn place(&mut self, name: &str, partitions: i32, replication: i16) -> Vec<Vec<NodeId>> {
+        self.create_one(topic(name, partitions, replication))
+            .unwrap();
+        let places = self.state.topic(name).unwrap().partitions().iter();
+        places.map(|it| it.replicas.to_vec()).collect()
     }
 
     fn delete(&mut self, name: &str) -> Result<(), RefusalReason> {
@@ -176,6 +187,70 @@ fn placement_is_even_over_nodes_that_outnumber_the_replicas() {
         let different: BTreeSet<_> = place.replicas.iter().collect();
         assert_eq!(different.len(), 3);
     }
+}
+
+/// How far apart the nodes are that occur most and least often.
+fn unevenness(nodes: u32, occurring: impl Iterator<Item = NodeId> + Clone) -> usize {
+    let counts = (1..=nodes).map(|node| occurring.clone().filter(|it| it.0 == node).count());
+    counts.clone().max().unwrap() - counts.min().unwrap()
+}
+
+fn assert_even(nodes: u32, placed: &[Vec<NodeId>]) {
+    assert!(
+        unevenness(nodes, placed.iter().map(|it| it[0])) <= 1,
+        "{placed:?}"
+    );
+    assert!(
+        unevenness(nodes, placed.iter().flatten().copied()) <= 3,
+        "{placed:?}"
+    );
+}
+
+#[test]
+fn a_topic_is_spread_evenly_though_the_others_are_not() {
+    let mut cluster = Cluster::of(4);
+    cluster.place("old", 100, 3);
+    cluster.registered(registration(5)).unwrap();
+    assert_even(5, &cluster.place("new", 20, 3));
+    assert_eq!(cluster.place("one", 1, 1), [[NodeId(5)]]);
+}
+
+#[test]
+fn what_a_node_leads_is_followed_all_over_the_cluster() {
+    for nodes in 3..=9 {
+        for partitions in [1, 6, 360] {
+            let mut cluster = Cluster::of(nodes);
+            let place = |number: i32| cluster.place(&number.to_string(), partitions, 3);
+            let placed: Vec<_> = (0..360 / partitions).flat_map(place).collect();
+            assert_even(nodes, &placed);
+            for lost in (1..=nodes).map(NodeId) {
+                let led = placed.iter().filter(|it| it[0] == lost);
+                let share = (2 * led.clone().count()).div_ceil(nodes as usize - 1);
+                for heir in (1..=nodes).map(NodeId) {
+                    let followed = led.clone().filter(|it| it[1..].contains(&heir)).count();
+                    assert!(
+                        followed <= share * 3 / 2,
+                        "{nodes} nodes, {partitions}: {followed} for {share}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn nodes_that_are_away_get_replicas_but_no_quorum_needs_them() {
+    let mut cluster = Cluster::of(7);
+    cluster.reached.retain(|it| it.0 > 2);
+    for (replication, away) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
+        let placed = cluster.place(&replication.to_string(), 70, replication);
+        let counts = placed
+            .iter()
+            .map(|it| it.iter().filter(|it| it.0 <= 2).count());
+        assert_eq!(counts.max(), Some(away), "of {replication}");
+    }
+    cluster.reached.retain(|it| it.0 > 4);
+    assert_even(7, &cluster.place("no-choice", 7, 7));
 }
 
 #[test]

@@ -398,8 +398,9 @@ impl Desk {
             for output in outputs {
                 self.handle_ask_output(now, output);
             }
+            let (state, reached) = (&mut self.view.state, &self.view.reachable);
             self.lead
-                .step(now.monotonic, &mut self.view.state, &self.follower, ops);
+                .step(now.monotonic, state, reached, &self.follower, ops);
             while let Some((origin, outcome)) = self.lead.poll_answer() {
                 idle = false;
                 match origin {

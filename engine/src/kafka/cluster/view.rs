@@ -28,7 +28,8 @@ pub(super) struct View {
     pub(super) config: KafkaConfig,
     pub(super) state: Controller,
     leaders: BTreeMap<GroupId, LeaderHint>,
-    reachable: BTreeSet<NodeId>,
+    /// This node among them.
+    pub(super) reachable: BTreeSet<NodeId>,
     /// Nodes that have just been missed, and when their [`DEPARTURE`] ends.
     departing: BTreeMap<NodeId, Duration>,
     /// Groups from this one on were made after the state had become current.
@@ -38,10 +39,10 @@ pub(super) struct View {
 impl View {
     pub(super) fn new(config: KafkaConfig) -> View {
         View {
+            reachable: BTreeSet::from([config.registration.node]),
             config,
             state: Controller::new(),
             leaders: BTreeMap::new(),
-            reachable: BTreeSet::new(),
             departing: BTreeMap::new(),
             new_from: None,
         }
@@ -100,7 +101,7 @@ impl View {
     }
 
     pub(super) fn is_reachable(&self, node: NodeId) -> bool {
-        node == self.config.registration.node || self.reachable.contains(&node)
+        self.reachable.contains(&node)
     }
 
     /// The nodes that are reached, this one among them.

@@ -452,6 +452,29 @@ fn three_nodes_create_from_anywhere_and_go_on_without_the_leader() {
 }
 
 #[test]
+fn a_topic_that_is_made_while_two_of_five_are_away_can_be_written_to() {
+    let mut nodes = Nodes::new(Shape {
+        nodes: 5,
+        shards: 1,
+        auto_create: true,
+    });
+    nodes.kill(NodeId(4));
+    nodes.kill(NodeId(5));
+    let client = nodes.connect(2, 0);
+    let answer = nodes.ask(client, &metadata(&["a", "b", "c"]), 12);
+    assert_eq!(codes(&answer), [ErrorCode::None; 3]);
+    for topic in answer.topics {
+        let name = topic.name.unwrap();
+        for it in topic.partitions {
+            let leader = nodes.connect(it.leader_id.0.cast_unsigned(), 0);
+            let records = batch(nodes.wall_ms(), &["v"], None);
+            let acked = nodes.produce(leader, &name, it.partition_index, &records);
+            assert_eq!(acked.error, ErrorCode::None, "{it:?}");
+        }
+    }
+}
+
+#[test]
 fn topics_that_are_too_many_to_be_made_at_once_are_not_called_unknown() {
     let mut nodes = Nodes::single();
     let client = nodes.connect(1, 0);

@@ -6,7 +6,7 @@
 //! a record that was decided upon an old state is void. Answers that need no record may rest on an
 //! old state too, so they wait for a read point (Raft thesis, 6.4) and are void alike.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use highwater_consensus::{LogIndex, NodeId};
@@ -202,6 +202,7 @@ impl Lead {
         &mut self,
         now: Duration,
         state: &mut Controller,
+        reached: &BTreeSet<NodeId>,
         follower: &Follower,
         ops: &mut OpQueue,
     ) {
@@ -226,7 +227,7 @@ impl Lead {
             }
         }
         if self.active.is_none() {
-            self.decide(now, state, ops);
+            self.decide(now, state, reached, ops);
         }
     }
 
@@ -251,7 +252,13 @@ impl Lead {
         self.answers.pop_front()
     }
 
-    fn decide(&mut self, now: Duration, state: &mut Controller, ops: &mut OpQueue) {
+    fn decide(
+        &mut self,
+        now: Duration,
+        state: &mut Controller,
+        reached: &BTreeSet<NodeId>,
+        ops: &mut OpQueue,
+    ) {
         let mut draft = Draft::new(state);
         let mut tasks = Vec::new();
         while tasks.len() < BATCH_MAX
@@ -264,7 +271,8 @@ impl Lead {
                 Work::Admin(request) => &request.command(),
                 Work::Other(command) => command,
             };
-            let Some(answer) = draft.decide(command, &self.defaults, &mut self.random) else {
+            let Some(answer) = draft.decide(command, &self.defaults, reached, &mut self.random)
+            else {
                 self.waiting.push_front(task);
                 break;
             };
@@ -431,9 +439,15 @@ mod tests {
         }
 
         fn step(&mut self) {
+            self.step_at(NOW.monotonic);
+        }
+
+        fn step_at(&mut self, now: Duration) {
+            let reached = self.state.nodes().map(|it| it.node).collect();
             self.lead.step(
-                NOW.monotonic,
+                now,
                 &mut self.state,
+                &reached,
                 &self.follower,
                 &mut self.ops,
             );
@@ -639,8 +653,7 @@ mod tests {
         rig.ask_for_topic(1, "a", 1);
         rig.register(NodeId(1));
         let due = rig.lead.next_timeout().expect("it does not wait for ever");
-        rig.lead
-            .step(due, &mut rig.state, &rig.follower, &mut rig.ops);
+        rig.step_at(due);
         rig.read_point(rig.state.applied());
         let (_, outcome) = rig.lead.poll_answer().expect("a refusal");
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");

@@ -785,6 +785,7 @@ fn kafka_config(common: &Common, shard: ShardId) -> KafkaConfig {
         defaults: ClusterDefaults {
             partitions: config.topics.default_partitions,
             replication: config.topics.default_replication_factor.min(members),
+            members,
             segment_bytes: config.topics.segment_bytes,
         },
         seed: common.seed,

@@ -310,6 +310,7 @@ fn service(id: NodeId, nodes: u32, budget: Budget) -> KafkaService {
         defaults: ClusterDefaults {
             partitions: 1,
             replication: u16::try_from(nodes).expect("few nodes"),
+            members: u16::try_from(nodes).expect("few nodes"),
             ..ClusterDefaults::default()
         },
         seed: id.0.into(),

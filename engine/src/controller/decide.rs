@@ -61,17 +61,16 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether a topic's replicas need more nodes than have registered, and more are sure to
-    /// exist: there are as many as the default number of replicas.
+    /// Whether a topic's replicas need more nodes than have registered, and more are to come.
     #[must_use]
     pub fn lacks_nodes(&self, defaults: &ClusterDefaults, state: &Controller) -> bool {
         let Command::CreateTopics { topics, .. } = self else {
             return false;
         };
-        let sure = usize::from(defaults.replication);
-        let wanted = topics
-            .iter()
-            .map(|it| usize::try_from(it.replication).map_or(sure, |it| it.min(sure)));
+        let wanted = topics.iter().map(|it| {
+            let replication = u16::try_from(it.replication).unwrap_or(defaults.replication);
+            usize::from(replication.min(defaults.members))
+        });
         wanted.max() > Some(state.nodes().count())
     }
 }
@@ -150,6 +149,8 @@ pub struct ClusterDefaults {
     /// Replicas of a partition, no more than the cluster has members. With fewer a topic is not
     /// created: nobody would notice that it is not what the cluster promises.
     pub replication: u16,
+    /// Nodes that a topic is spread over: all of the cluster. Those that have not registered are waited for a little.
+    pub members: u16,
     /// `segment.bytes`. Another than that config's default becomes the topic's own, so that all its
     /// replicas agree.
     pub segment_bytes: u64,
@@ -160,6 +161,7 @@ impl Default for ClusterDefaults {
         ClusterDefaults {
             partitions: 1,
             replication: 3,
+            members: 3,
             segment_bytes: TopicConfigs::default().group_config().segment_bytes,
         }
     }

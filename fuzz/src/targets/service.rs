@@ -212,6 +212,7 @@ fn service(budget: Budget) -> KafkaService {
         defaults: ClusterDefaults {
             partitions: 1,
             replication: 1,
+            members: 1,
             ..ClusterDefaults::default()
         },
         seed: 7,

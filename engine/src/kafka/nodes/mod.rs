@@ -174,6 +174,7 @@ impl Nodes {
                 defaults: ClusterDefaults {
                     partitions: 4,
                     replication: u16::try_from(shape.nodes.min(3)).unwrap(),
+                    members: u16::try_from(shape.nodes).unwrap(),
                     ..ClusterDefaults::default()
                 },
                 seed,

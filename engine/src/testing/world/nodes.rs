@@ -177,6 +177,11 @@ impl World {
             defaults: ClusterDefaults {
                 partitions: 1,
                 replication: 1,
+                // Hardly a node takes seconds to join here. So some worlds do not wait, and have topics refused.
+                members: match self.plan.seed.is_multiple_of(11) {
+                    true => 1,
+                    false => u16::try_from(self.plan.nodes).expect("few nodes"),
+                },
                 ..ClusterDefaults::default()
             },
             seed: self.rng.u64(..),

@@ -66,12 +66,23 @@ enum Work {
     Other(Command),
 }
 
-impl Work {
-    fn waits_for_nodes(&self, defaults: &ClusterDefaults, state: &Controller) -> bool {
-        match self {
-            Work::Admin(request) => request.command().lacks_nodes(defaults, state),
-            Work::Other(_) => false,
+/// Replicas never move, so a topic is not placed while members are still registering for the first time.
+#[derive(Debug, Default)]
+struct Joining {
+    registered: usize,
+    /// Counted from the last who came: a member that stays away does not delay every topic.
+    until: Option<Duration>,
+}
+
+impl Joining {
+    /// Whether more are expected.
+    fn update(&mut self, now: Duration, registered: usize, members: usize) -> bool {
+        if registered > self.registered {
+            self.registered = registered;
+            self.until = Some(now + JOINING_MAX);
         }
+        self.until = self.until.filter(|&it| now < it && registered < members);
+        self.until.is_some()
     }
 }
 
@@ -106,6 +117,7 @@ pub(in crate::kafka::cluster) struct Lead {
     defaults: ClusterDefaults,
     random: fastrand::Rng,
     waiting: VecDeque<Task>,
+    joining: Joining,
     active: Option<Active>,
     answers: VecDeque<(Origin, Outcome)>,
 }
@@ -116,6 +128,7 @@ impl Lead {
             defaults,
             random,
             waiting: VecDeque::new(),
+            joining: Joining::default(),
             active: None,
             answers: VecDeque::new(),
         }
@@ -233,8 +246,14 @@ impl Lead {
 
     /// The first that can be decided.
     fn next_task(&mut self, now: Duration, state: &Controller) -> Option<Task> {
-        let is_ready = |task: &Task| {
-            now >= task.asked_at + JOINING_MAX || !task.what.waits_for_nodes(&self.defaults, state)
+        let members = usize::from(self.defaults.members);
+        let are_joining = self.joining.update(now, state.nodes().count(), members);
+        let is_ready = |task: &Task| match &task.what {
+            Work::Admin(request) if now < task.asked_at + JOINING_MAX => match request.command() {
+                Command::CreateTopics { .. } if are_joining => false,
+                command => !command.lacks_nodes(&self.defaults, state),
+            },
+            _ => true,
         };
         let at = self.waiting.iter().position(is_ready)?;
         self.waiting.remove(at)
@@ -244,7 +263,8 @@ impl Lead {
     pub(in crate::kafka::cluster) fn next_timeout(&self) -> Option<Duration> {
         // What waits while nothing is under way waits for nodes.
         let joining = self.waiting.iter().filter(|_| self.active.is_none());
-        joining.map(|task| task.asked_at + JOINING_MAX).min()
+        let due = joining.map(|task| task.asked_at + JOINING_MAX).min()?;
+        Some(self.joining.until.map_or(due, |it| it.min(due)))
     }
 
     /// The next answer to be given.
@@ -357,6 +377,7 @@ mod tests {
         state: Controller,
         ops: OpQueue,
         log: Vec<Buffer>,
+        now: Duration,
     }
 
     const NOW: Now = Now {
@@ -373,6 +394,7 @@ mod tests {
                 state: Controller::new(),
                 ops: OpQueue::new(),
                 log: Vec::new(),
+                now: NOW.monotonic,
             };
             rig.follower.read(&rig.state, &mut rig.ops);
             rig
@@ -411,7 +433,7 @@ mod tests {
             let frame = request.encode(&header).unwrap().concat();
             let what = What::Request(Buffer::from(frame).slice(LENGTH_BYTES..));
             let origin = Origin::Local(AskId(id));
-            self.lead.ask(NOW.monotonic, origin, NodeId(1), what);
+            self.lead.ask(self.now, origin, NodeId(1), what);
             self.step();
         }
 
@@ -439,10 +461,11 @@ mod tests {
         }
 
         fn step(&mut self) {
-            self.step_at(NOW.monotonic);
+            self.step_at(self.now);
         }
 
         fn step_at(&mut self, now: Duration) {
+            self.now = now;
             let reached = self.state.nodes().map(|it| it.node).collect();
             self.lead.step(
                 now,
@@ -659,6 +682,35 @@ mod tests {
         assert!(matches!(outcome, Outcome::Done { .. }), "{outcome:?}");
         assert!(rig.state.topic("a").is_none());
         assert_eq!(rig.lead.next_timeout(), None);
+    }
+
+    fn four_of_five() -> Rig {
+        let mut rig = Rig::new();
+        rig.lead.defaults.members = 5;
+        (1..=4).for_each(|node| rig.register(NodeId(node)));
+        rig.step_at(JOINING_MAX / 2);
+        rig.ask_for_topic(1, "a", 5);
+        rig
+    }
+
+    #[test]
+    fn a_topic_waits_for_members_that_are_about_to_join() {
+        let mut rig = four_of_five();
+        assert!(rig.proposal().is_none());
+        rig.register(NodeId(5));
+        assert_eq!(rig.answered(), [1]);
+        let places = rig.state.topic("a").unwrap().partitions();
+        assert!(places.iter().any(|it| it.replicas[0] == NodeId(5)));
+    }
+
+    #[test]
+    fn a_member_that_stays_away_is_waited_for_once() {
+        let mut rig = four_of_five();
+        assert_eq!(rig.lead.next_timeout(), Some(JOINING_MAX));
+        rig.step_at(JOINING_MAX);
+        assert_eq!(rig.carry_out(), [1]);
+        rig.ask_for_topic(2, "b", 5);
+        assert_eq!(rig.carry_out(), [2]);
     }
 
     #[test]

@@ -245,7 +245,7 @@ impl Node {
     /// How this node's replica of a partition stands, and who leads.
     ///
     /// # Errors
-    /// [`NodeError::NotFound`] if it has none.
+    /// [`NodeError::NoReplica`] if it has none, [`NodeError::NotFound`] if it knows of no such partition.
     pub async fn replica(&self, partition: &TopicPartition) -> Result<ReplicaStatus, NodeError> {
         let group = self.locate(partition).await?;
         match self.ask(group, Op::Status).await? {

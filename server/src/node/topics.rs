@@ -28,6 +28,8 @@ impl Node {
     /// the cluster has decided so, and this node knows it: an [`append`](Node::append) finds the
     /// partition.
     ///
+    /// A service that wants a replica on each of more than three nodes sets `topics.default_replication_factor` to their number.
+    ///
     /// # Errors
     /// [`NodeError::Refused`] with the reason. With [`ErrorCode::RequestTimedOut`] the cluster
     /// had nobody who could decide, for 30 s, or did not say so in time: the topic may be there.

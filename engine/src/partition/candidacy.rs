@@ -38,6 +38,10 @@ pub(crate) enum Urgency {
 }
 
 impl Urgency {
+    pub(crate) fn is_in_use(self) -> bool {
+        !matches!(self, Urgency::Unasked { .. })
+    }
+
     pub(super) fn of(op: &Op) -> Urgency {
         match op {
             Op::Produce(_) => Urgency::Written,

@@ -33,8 +33,8 @@ pub struct ShardConfig {
     /// Bytes that may wait for this node's disk in all groups whose followers have committed ahead of it.
     /// Beyond that these append no more, and hand leadership over if it lasts.
     pub backlog_bytes: usize,
-    /// How many partitions elect at a time after a start, and at other times by the vote of each peer; twice as
-    /// many if they are in use.
+    /// How many partitions elect at a time after a start, and at other times by the vote of each peer; as many
+    /// again if they are in use. Up to 16 times as many while that makes no election take longer.
     pub elections_at_once: NonZeroUsize,
     /// The controller's group, as the cluster was formatted; only on the shard where it lives.
     pub controller: Option<GroupSpec>,

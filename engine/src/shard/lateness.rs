@@ -38,6 +38,10 @@ impl Lateness {
         }
     }
 
+    pub(super) fn is_late(&self, now: Duration) -> bool {
+        now < self.made_up_at
+    }
+
     /// When a timeout of consensus that is `due` is acted on: when the grace has shrunk to what has passed since.
     pub(crate) fn put_off(&self, due: Duration) -> Duration {
         match self.made_up_at.checked_sub(due) {

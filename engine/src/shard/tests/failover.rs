@@ -131,6 +131,27 @@ fn few_elect_at_a_time_of_five_replicas_too() {
     assert_eq!(led(&cluster), ALL);
 }
 
+/// How many elections node 2 wins in one turn at most, if each message takes so long.
+fn most_at_a_time(way: Duration) -> u64 {
+    let mut cluster = idle();
+    cluster.cut(1);
+    let mut most = 0;
+    for _ in 0..200 {
+        let before = cluster.report(2).gauges.leaders;
+        cluster.round_after(way);
+        most = most.max(cluster.report(2).gauges.leaders.saturating_sub(before));
+    }
+    assert_eq!(taken_over(&cluster), ALL);
+    most
+}
+
+#[test]
+fn more_elect_at_a_time_where_nodes_are_far_apart_but_not_where_they_are_late() {
+    let at_once = count(ELECTIONS_AT_ONCE.get());
+    assert!(most_at_a_time(Duration::from_millis(30)) > at_once);
+    assert_eq!(most_at_a_time(SECOND / 4), at_once);
+}
+
 #[test]
 fn nodes_that_are_all_late_depose_nobody_and_are_as_quick_as_ever_afterwards() {
     let mut cluster = idle();

@@ -11,7 +11,6 @@ use tokio::time::timeout;
 
 use crate::cpu::{Cpus, Usage};
 use crate::limits::per_second;
-use crate::offsets::offsets;
 use crate::progress::Progress;
 
 /// How long nothing may come before it is given up, at least; at most it is twice that.
@@ -151,19 +150,22 @@ impl Read {
 
 /// The ends of the partitions that hold anything.
 async fn ends(client: &Client, topic: &TopicName) -> Result<BTreeMap<TopicPartition, Offset>> {
-    let described = client.admin().describe_topic(topic).await?;
+    let admin = client.admin().leader_wait(PATIENCE);
+    let described = admin.describe_topic(topic).await?;
     let of = |&partition: &u32| TopicPartition {
         topic: topic.clone(),
         partition,
     };
     let partitions: Vec<TopicPartition> = described.partitions.keys().map(of).collect();
-    let starts = offsets(client, &partitions, StartAt::Earliest).await?;
-    let ends = offsets(client, &partitions, StartAt::Latest).await?;
-    let ranges = partitions.into_iter().zip(starts.into_iter().zip(ends));
-    let ends: BTreeMap<TopicPartition, Offset> = ranges
-        .filter(|(_, (start, end))| start < end)
-        .map(|(partition, (_, end))| (partition, end))
-        .collect();
+    let starts = admin.offsets(&partitions, StartAt::Earliest).await;
+    let latest = admin.offsets(&partitions, StartAt::Latest).await;
+    let mut ends = BTreeMap::new();
+    for (partition, (start, end)) in partitions.into_iter().zip(starts.into_iter().zip(latest)) {
+        let end = end?;
+        if start? < end {
+            ends.insert(partition, end);
+        }
+    }
     if ends.is_empty() {
         bail!("topic {topic} is empty; `highwater bench produce` fills it");
     }

@@ -20,7 +20,6 @@ mod latency;
 pub mod limits;
 mod mixed;
 mod noise;
-mod offsets;
 mod pace;
 pub mod pipeline;
 mod probe;

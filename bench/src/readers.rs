@@ -13,7 +13,6 @@ use crate::apart::Apart;
 use crate::consume::consumer;
 use crate::counted::{Counted, Counting};
 use crate::mixed::MixedLoad;
-use crate::offsets::offsets;
 use crate::pace::DRAIN;
 use crate::producers::Sent;
 use crate::stamp::Stamps;
@@ -71,9 +70,9 @@ async fn consumers_at_the_end(
                 partition,
             })
             .collect();
-        let ends = offsets(client, &partitions, StartAt::Latest).await?;
+        let ends = client.admin().offsets(&partitions, StartAt::Latest).await;
         for (partition, end) in partitions.into_iter().zip(ends) {
-            consumer.assign(partition, StartAt::Offset(end)).await?;
+            consumer.assign(partition, StartAt::Offset(end?)).await?;
         }
         consumers.push((consumer, share));
     }

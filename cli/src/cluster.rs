@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use highwater_client::{
-    Admin, AdminError, CallError, Client, ClientBuilder, ConnectError, ConsumeError, Datagrams,
-    ErrorCode, MetadataError, Offset, ProduceError, StartAt, TopicName, TopicPartition,
+    AdminError, CallError, Client, ClientBuilder, ConnectError, ConsumeError, Datagrams, ErrorCode,
+    MetadataError, ProduceError, TopicName,
 };
 use tokio::time::Instant;
 
@@ -125,10 +125,6 @@ pub(crate) fn topic_name(text: &str) -> Result<TopicName, String> {
 /// nobody yet: elections take a moment.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// The same for a leader that cannot be dialled. A dead one has been replaced by then; one that has not
-/// has an address that is wrong from here.
-const DIAL_PATIENCE: Duration = Duration::from_secs(5);
-
 /// How long to wait between two such questions.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -148,54 +144,6 @@ where
             }
             result => return result,
         }
-    }
-}
-
-/// The offsets of many partitions, an answer for each, in order; asks as [`insist`] does, all of
-/// them at once. A partition elects its leader when it is first asked for, so a new topic has as
-/// many without one as it has partitions.
-pub(crate) async fn offsets(
-    admin: &Admin,
-    partitions: &[TopicPartition],
-    at: StartAt,
-) -> Vec<Result<Offset, CallError>> {
-    insist_on_each(partitions, async |some| admin.offsets(some, at).await).await
-}
-
-/// Patience begins anew with each answer: thousands of partitions elect in turn, which may take longer.
-async fn insist_on_each<Q: Clone, A>(
-    questions: &[Q],
-    ask: impl AsyncFn(&[Q]) -> Vec<Result<A, CallError>>,
-) -> Vec<Result<A, CallError>> {
-    let mut since = Instant::now();
-    let mut answers = ask(questions).await;
-    loop {
-        let is_open = |error: &CallError| since.elapsed() < patience(error);
-        let open: Vec<usize> = (0..answers.len())
-            .filter(|&index| answers[index].as_ref().is_err_and(is_open))
-            .collect();
-        if open.is_empty() {
-            return answers;
-        }
-        tokio::time::sleep(PAUSE).await;
-        let again: Vec<_> = open.iter().map(|&it| questions[it].clone()).collect();
-        for (index, answer) in open.into_iter().zip(ask(&again).await) {
-            if answer.is_ok() {
-                since = Instant::now();
-            }
-            answers[index] = answer;
-        }
-    }
-}
-
-/// For how long a partition's leader is asked in spite of an error.
-fn patience(error: &CallError) -> Duration {
-    match error {
-        _ if !error.is_retriable() => Duration::ZERO,
-        CallError::Connect(ConnectError::Bootstrap(_)) => Duration::ZERO,
-        CallError::Connect(ConnectError::UnknownBroker { .. }) => PATIENCE,
-        CallError::Connect(_) => DIAL_PATIENCE,
-        _ => PATIENCE,
     }
 }
 
@@ -320,27 +268,6 @@ mod tests {
             reason: "reset".to_owned(),
         };
         assert!(Failure::from(ConsumeError::Call(lost)).is(Kind::Absent));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn partitions_are_waited_for_as_long_as_some_come_to_be_led() {
-        let begun = Instant::now();
-        let no_leader = CallError::Refused {
-            address: "the cluster".to_owned(),
-            key: highwater_client::ApiKey::Metadata,
-            error: ErrorCode::LeaderNotAvailable,
-        };
-        let answer = |led_after: &Duration| {
-            begun
-                .elapsed()
-                .checked_sub(*led_after)
-                .ok_or_else(|| no_leader.clone())
-        };
-        let led_after = [1, 2, 3, 4, 7].map(|halves| PATIENCE / 2 * halves);
-        let answers =
-            insist_on_each(&led_after, async |some| some.iter().map(answer).collect()).await;
-        let are_led: Vec<bool> = answers.iter().map(Result::is_ok).collect();
-        assert_eq!(are_led, [true, true, true, true, false]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::StartAt;
 use crate::cluster::{Broker, Cluster, TopicDescription, wire_name};
 use crate::error::{AdminError, CallError};
 use crate::leaders::ask_leaders;
-use crate::offsets::{OffsetQuery, list_offsets};
+use crate::offsets::{LEADER_WAIT, OffsetQuery, await_offsets};
 use crate::quorum::{QuorumDescription, QuorumQuery};
 
 /// How long the cluster may take to carry out a change.
@@ -51,6 +51,7 @@ const SET_FOR_BROKER: i8 = 4;
 #[derive(Debug, Clone)]
 pub struct Admin {
     cluster: Arc<Cluster>,
+    leader_wait: Duration,
 }
 
 /// A topic to be created.
@@ -139,7 +140,18 @@ pub struct ClusterDescription {
 
 impl Admin {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster }
+        Self {
+            cluster,
+            leader_wait: LEADER_WAIT,
+        }
+    }
+
+    /// For how long [`offsets`](Admin::offsets) asks again while none of the partitions that are left gets
+    /// a leader who answers. With zero it asks once. A request that is under way is not cut short. Default: 15 s.
+    #[must_use]
+    pub fn leader_wait(mut self, wait: Duration) -> Self {
+        self.leader_wait = wait;
+        self
     }
 
     /// Creates a topic. Ends when all brokers that can be asked know it, or after some seconds.
@@ -336,7 +348,8 @@ impl Admin {
     /// that is the end of what is committed.
     ///
     /// # Errors
-    /// [`AdminError::Call`] if the leader does not answer, or has no such partition.
+    /// [`AdminError::Call`] if no leader answers [in time](Admin::leader_wait); after a second, and with
+    /// `UNKNOWN_TOPIC_OR_PARTITION`, if there is no such partition.
     pub async fn offset(
         &self,
         partition: &TopicPartition,
@@ -363,7 +376,7 @@ impl Admin {
             timestamp,
         };
         let queries: Vec<OffsetQuery> = partitions.iter().map(query).collect();
-        list_offsets(&self.cluster, &queries).await
+        await_offsets(&self.cluster, &queries, self.leader_wait).await
     }
 
     fn timeout(&self) -> Duration {

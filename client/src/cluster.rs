@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
     MetadataResponseTopic, StrBytes, Uuid,
 };
 use highwater_protocol::{ApiKey, Call, ErrorCode};
-use highwater_record::TopicName;
+use highwater_record::{TopicName, TopicPartition};
 use tokio::time::Instant;
 
 use crate::connection::{Connection, ConnectionOptions};
@@ -32,7 +32,7 @@ const CREATION_WAIT: Duration = Duration::from_secs(5);
 /// How long a topic that does not exist, and is not created by asking for it, is asked for again: the
 /// broker that answers may not have heard of it yet. It has registered with the cluster a moment ago,
 /// perhaps, or was not reached when the topic was created.
-const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const UNKNOWN_WAIT: Duration = Duration::from_secs(1);
 
 /// How long a topic without an answer or without any leader is asked for again.
 const METADATA_WAIT: Duration = Duration::from_secs(30);
@@ -116,6 +116,11 @@ impl Metadata {
             (now, _) => now.is_some(),
         };
         self.generation > older.generation && topics.iter().all(is_new)
+    }
+
+    pub(crate) fn has(&self, of: &TopicPartition) -> bool {
+        let topic = self.topic(&of.topic);
+        topic.is_some_and(|it| it.partitions.contains_key(&of.partition))
     }
 
     /// Who leads a partition, as far as is known.

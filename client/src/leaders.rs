@@ -48,9 +48,11 @@ pub(crate) async fn ask_leaders<Q: PartitionQuery>(
     let asked = by_leader(cluster, queries).into_iter();
     let asked = asked.map(|(leader, queries)| ask_leader(cluster, leader, queries));
     let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
+    let metadata = cluster.metadata();
     let answer = |query: &Q| match answers.get(query.partition()) {
         Some(answer) => answer.clone(),
-        None => Err(no_leader()),
+        None if metadata.has(query.partition()) => Err(unasked(ErrorCode::LeaderNotAvailable)),
+        None => Err(unasked(ErrorCode::UnknownTopicOrPartition)),
     };
     queries.iter().map(answer).collect()
 }
@@ -118,10 +120,10 @@ async fn call<Q: PartitionQuery>(
     Ok(answers.collect())
 }
 
-fn no_leader() -> CallError {
+fn unasked(error: ErrorCode) -> CallError {
     CallError::Refused {
         address: "the cluster".to_owned(),
         key: ApiKey::Metadata,
-        error: ErrorCode::LeaderNotAvailable,
+        error,
     }
 }

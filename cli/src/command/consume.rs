@@ -11,7 +11,7 @@ use highwater_client::{
     Admin, Client, ConsumedRecord, Consumer, Offset, OutOfRange, StartAt, TopicName, TopicPartition,
 };
 
-use crate::cluster::{ClusterArguments, offsets, topic_name};
+use crate::cluster::{ClusterArguments, topic_name};
 use crate::exit::Failure;
 use crate::format::{self, Format};
 use crate::interrupt::{self, Interrupt};
@@ -140,9 +140,9 @@ impl Arguments {
             }
             return Ok((consumer, Ends(None)));
         }
-        let ends = offsets(&admin, &partitions, StartAt::Latest).await;
+        let ends = admin.offsets(&partitions, StartAt::Latest).await;
         let ends = ends.into_iter().collect::<Result<Vec<_>, _>>()?;
-        let starts = offsets(&admin, &partitions, self.from).await;
+        let starts = admin.offsets(&partitions, self.from).await;
         let mut waiting = BTreeMap::new();
         for (partition, (start, end)) in partitions.into_iter().zip(starts.into_iter().zip(ends)) {
             let start = start?;

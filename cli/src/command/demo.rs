@@ -15,7 +15,7 @@ use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Value, json};
 
 use super::key_value;
-use crate::cluster::{insist, offsets};
+use crate::cluster::insist;
 use crate::exit::{Failure, Kind};
 use crate::input::{Column, KeyIn, Row, Rows};
 use crate::interrupt::{self, Interrupt};
@@ -239,7 +239,7 @@ async fn read_back(
     consumer.assign_topic(topic, StartAt::Earliest).await?;
     let partitions: Vec<TopicPartition> = consumer.assigned().cloned().collect();
     let mut there = 0;
-    for end in offsets(&admin, &partitions, StartAt::Latest).await {
+    for end in admin.offsets(&partitions, StartAt::Latest).await {
         there += end?.0;
     }
     // Offsets are dense, so this finds whatever is there once too often, or not at all.

@@ -141,7 +141,7 @@ async fn joined(bootstrap: &str) -> Option<usize> {
 /// the cluster does not tell any more is left out.
 async fn tell(nodes: &[Node], bootstrap: &str, printer: &Printer) -> Result<(), Failure> {
     if let Ok(client) = Client::builder().bootstrap(bootstrap).tcp().connect().await {
-        tell_ends(&client.admin(), printer).await?;
+        tell_ends(&client.admin().leader_wait(Duration::ZERO), printer).await?;
     }
     let (mut written, mut bytes, mut read) = (0, 0, 0);
     for node in nodes {

@@ -4,6 +4,8 @@ mod gather;
 mod numbers;
 mod table;
 
+use std::time::Duration;
+
 use highwater_client::{Client, TopicName};
 use serde_json::{Value, json};
 
@@ -52,7 +54,8 @@ impl Arguments {
 
     async fn show(self, printer: Printer) -> Result<(), Failure> {
         let client: Client = self.cluster.connect(false).await?;
-        let admin = client.admin();
+        // That a partition has no leader is to be shown, not waited out.
+        let admin = client.admin().leader_wait(Duration::ZERO);
         let all = admin.list_topics().await?;
         let shown = match &self.topic {
             Some(topic) => vec![admin.describe_topic(topic).await?],

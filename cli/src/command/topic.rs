@@ -10,7 +10,7 @@ use highwater_client::{
 use serde_json::{Value, json};
 
 use super::key_value;
-use crate::cluster::{self, ClusterArguments, topic_name};
+use crate::cluster::{ClusterArguments, topic_name};
 use crate::exit::Failure;
 use crate::interrupt::{self, Interrupt};
 use crate::print::Printer;
@@ -234,7 +234,7 @@ async fn offsets(admin: &Admin, topic: &TopicDescription, at: StartAt) -> BTreeM
         partition,
     };
     let led: Vec<TopicPartition> = led.map(of).collect();
-    let answers = cluster::offsets(admin, &led, at).await;
+    let answers = admin.offsets(&led, at).await;
     let told = led.iter().zip(answers);
     told.filter_map(|(of, answer)| Some((of.partition, answer.ok()?)))
         .collect()

@@ -356,9 +356,8 @@ async fn a_dead_broker_is_waited_for_until_the_others_miss_it() {
         tokio::time::sleep(MISSED_AFTER).await;
         cluster.miss(Some(0));
     });
-    first.unwrap_err();
     created.unwrap();
-    assert_eq!(end().await.unwrap(), Offset(0));
+    assert_eq!(first.unwrap(), Offset(0));
     assert!((MISSED_AFTER..2 * MISSED_AFTER).contains(&begun.elapsed()));
 }
 

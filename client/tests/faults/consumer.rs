@@ -3,15 +3,11 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
-use highwater_client::{
-    Client, ConsumeError, Consumer, Offset, OutOfRange, Producer, Record, StartAt, TopicPartition,
-};
+use highwater_client::{ConsumeError, Consumer, Offset, OutOfRange, Producer, Record, StartAt};
 use tokio::time::timeout;
 
 use crate::support::Cluster;
-use crate::{
-    ALL_FAULTS, PATIENCE, connect, connect_in_memory, eventually, partition, send_numbers, topic,
-};
+use crate::{ALL_FAULTS, PATIENCE, connect, connect_in_memory, partition, send_numbers, topic};
 
 /// Readers see each record once and in order while connections break and leaders move.
 #[tokio::test]
@@ -154,95 +150,6 @@ async fn a_seek_and_an_unassignment_hold_within_a_batch() {
     consumer.seek(&other, StartAt::Offset(Offset(9))).unwrap();
     let record = consumer.recv().await.unwrap();
     assert_eq!((record.partition, record.offset), (other, Offset(9)));
-}
-
-#[tokio::test]
-async fn a_time_is_found_and_one_behind_the_last_record_is_the_end() {
-    let cluster = Cluster::start(1, &[("t", 1)], 1).await;
-    let client = connect(&cluster).await;
-    let producer = client.producer().build();
-    for number in 0..10 {
-        let record = Record::new(&topic())
-            .value(number.to_string())
-            .timestamp_ms(1_000 + 10 * number);
-        drop(producer.send(record).await.unwrap());
-    }
-    producer.flush().await;
-    for (timestamp, offset) in [(0, 0), (1_000, 0), (1_041, 5), (1_090, 9), (1_091, 10)] {
-        let at = StartAt::TimestampMs(timestamp);
-        let found = client.admin().offset(&partition(0), at).await.unwrap();
-        assert_eq!(found, Offset(offset), "time {timestamp}");
-    }
-    let mut consumer = client.consumer().build();
-    consumer
-        .assign(partition(0), StartAt::TimestampMs(1_041))
-        .await
-        .unwrap();
-    assert_eq!(consumer.recv().await.unwrap().offset, Offset(5));
-}
-
-/// One dead leader holds up the answer for all partitions. What is written to the others meanwhile
-/// lies behind the time too.
-#[tokio::test]
-async fn what_is_written_while_a_time_is_looked_up_is_found() {
-    let cluster = Cluster::start(2, &[("t", 2)], 1).await;
-    let client = connect(&cluster).await;
-    let impatient = Client::builder()
-        .bootstrap(&cluster.bootstrap)
-        .tcp()
-        .request_timeout(Duration::from_secs(2))
-        .connect()
-        .await
-        .unwrap();
-    let producer = client.producer().linger(Duration::ZERO).build();
-    let send = async |timestamp_ms| {
-        let record = Record::new(&topic()).partition(0).value("v");
-        let delivery = producer.send(record.timestamp_ms(timestamp_ms)).await;
-        delivery.unwrap().await.unwrap().offset
-    };
-    assert_eq!(send(1).await, Offset(0));
-    cluster.hang(1, 1);
-    let admin = impatient.admin();
-    let asked = [partition(0), partition(1)];
-    let (found, written) = tokio::join!(admin.offsets(&asked, StartAt::TimestampMs(2)), async {
-        eventually(|| cluster.listed() > 0).await;
-        send(2).await
-    });
-    assert_eq!(found[0], Ok(written));
-    assert!(found[1].is_err());
-}
-
-#[tokio::test]
-async fn the_offsets_of_many_partitions_take_one_request_to_each_leader() {
-    let cluster = Cluster::start(2, &[("t", 10)], 1).await;
-    let client = connect(&cluster).await;
-    let producer = client.producer().build();
-    send_numbers(&producer, 10, 0..100).await;
-    producer.flush().await;
-    let mut asked: Vec<TopicPartition> = (0..10).rev().map(partition).collect();
-    asked.push(partition(10));
-    let answers = client.admin().offsets(&asked, StartAt::Latest).await;
-    assert_eq!(answers.len(), 11);
-    let ends: Vec<u64> = answers.into_iter().flatten().map(|end| end.0).collect();
-    assert_eq!(ends.len(), 10, "there is no eleventh partition");
-    assert_eq!(ends.iter().sum::<u64>(), 100);
-    assert_eq!(cluster.listed(), 2);
-}
-
-#[tokio::test]
-async fn offsets_may_be_asked_for_in_any_order_and_twice() {
-    let cluster = Cluster::start(1, &[("t", 2), ("u", 1)], 1).await;
-    let client = connect(&cluster).await;
-    let producer = client.producer().build();
-    send_numbers(&producer, 2, 0..3).await;
-    producer.flush().await;
-    let other = TopicPartition {
-        topic: "u".parse().unwrap(),
-        partition: 0,
-    };
-    let asked = [partition(1), other, partition(0), partition(1)];
-    let answers = client.admin().offsets(&asked, StartAt::Latest).await;
-    assert_eq!(answers, [1, 0, 2, 1].map(|end| Ok(Offset(end))));
 }
 
 #[tokio::test]

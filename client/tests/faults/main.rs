@@ -8,6 +8,7 @@
 mod brokers;
 mod consumer;
 mod distance;
+mod offsets;
 mod producer;
 #[path = "../support/mod.rs"]
 mod support;

@@ -49,7 +49,7 @@ pub(super) fn run(
         let connected = connect(shared.reach.client(manner == Manner::Quic)).await?;
         let mut reader = Reader {
             consumer: connected.consumer().build(),
-            admin: connected.admin(),
+            admin: connected.admin().leader_wait(Duration::ZERO),
             positions: vec![0; shared.partitions.len()],
             recorder: shared.recorder(client, false),
             number: usize::try_from(client - FIRST_CONSUMER)?,

@@ -19,7 +19,7 @@ pub(super) fn run(client: u64, shared: &Shared) -> anyhow::Result<Vec<PathBuf>> 
         .build()?;
     runtime.block_on(async {
         let connected = connect(shared.reach.client(true)).await?;
-        let admin = connected.admin();
+        let admin = connected.admin().leader_wait(Duration::ZERO);
         let mut recorder = shared.recorder(client, false);
         let places = (0..shared.partitions.len()).cycle();
         for place in places {

@@ -136,7 +136,11 @@ impl Arguments {
         let mut consumer = client.consumer().out_of_range(OutOfRange::Fail).build();
         if !ends_somewhere {
             for partition in partitions {
-                consumer.assign(partition, self.from).await?;
+                // A seek waits for no leader: a partition without one does not hold up the others.
+                consumer
+                    .assign(partition.clone(), StartAt::Earliest)
+                    .await?;
+                consumer.seek(&partition, self.from)?;
             }
             return Ok((consumer, Ends(None)));
         }

@@ -4,6 +4,7 @@ mod buffer;
 mod fetcher;
 mod position;
 
+use std::iter::zip;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 use highwater_record::{Offset, TopicName, TopicPartition};
 
+use crate::admin::Admin;
 use crate::cluster::{Cluster, WAIT_MAX};
 use crate::error::{ConsumeError, MetadataError};
 
@@ -82,8 +84,8 @@ impl ConsumerBuilder {
         }
     }
 
-    /// How long a broker waits for [`ConsumerBuilder::min_bytes`] before it answers. Default:
-    /// 500 ms.
+    /// How long a broker waits for [`ConsumerBuilder::min_bytes`] before it answers. It is asked nothing
+    /// else meanwhile, so a seek or an assignment may take as long to bring records. Default: 500 ms.
     pub fn max_wait(mut self, wait: Duration) -> Self {
         self.options.max_wait = wait.min(WAIT_MAX);
         self
@@ -158,8 +160,12 @@ pub struct Consumer {
 impl Consumer {
     /// Reads a partition too, from `start`; one that is read already goes there.
     ///
+    /// [`StartAt::Latest`] is asked of the leader before this returns, so whatever is written afterwards is read.
+    /// For many partitions [`assign_topic`](Consumer::assign_topic) and [`Admin::offsets`] ask in one go.
+    ///
     /// # Errors
-    /// [`ConsumeError::Metadata`] if there is no such partition.
+    /// [`ConsumeError::Metadata`] if there is no such partition; [`ConsumeError::Call`] if its end is
+    /// wanted and not told, as by [`Admin::offset`]. Nothing has changed then.
     pub async fn assign(
         &mut self,
         partition: TopicPartition,
@@ -179,24 +185,43 @@ impl Consumer {
                 partitions: topic.partition_count(),
             }));
         }
-        self.fetcher.assign(partition, start);
-        Ok(())
+        self.assign_all(vec![partition], start).await
     }
 
-    /// Reads all partitions that a topic has now, too, from `start`.
+    /// Reads all partitions that a topic has now, too, as by [`assign`](Consumer::assign).
     ///
     /// # Errors
-    /// [`ConsumeError::Metadata`] if there is no such topic.
+    /// [`ConsumeError::Metadata`] if there is no such topic; [`ConsumeError::Call`] if the ends are
+    /// wanted and one is not told. Nothing has changed then.
     pub async fn assign_topic(
         &mut self,
         topic: &TopicName,
         start: StartAt,
     ) -> Result<(), ConsumeError> {
         let description = self.cluster.fetch_topic(topic).await?;
-        for &partition in description.partitions.keys() {
-            let topic = topic.clone();
-            self.fetcher
-                .assign(TopicPartition { topic, partition }, start);
+        let of = |&partition| TopicPartition {
+            topic: topic.clone(),
+            partition,
+        };
+        let partitions = description.partitions.keys().map(of).collect();
+        self.assign_all(partitions, start).await
+    }
+
+    async fn assign_all(
+        &mut self,
+        partitions: Vec<TopicPartition>,
+        start: StartAt,
+    ) -> Result<(), ConsumeError> {
+        let mut starts = vec![start; partitions.len()];
+        // Other places may be looked up when records are wanted. The end has moved on by then.
+        if start == StartAt::Latest {
+            let admin = Admin::new(Arc::clone(&self.cluster));
+            for (start, end) in zip(&mut starts, admin.offsets(&partitions, start).await) {
+                *start = StartAt::Offset(end.map_err(ConsumeError::Call)?);
+            }
+        }
+        for (partition, start) in zip(partitions, starts) {
+            self.fetcher.assign(partition, start);
         }
         Ok(())
     }
@@ -213,14 +238,17 @@ impl Consumer {
 
     /// Goes on at another place. What was fetched before it is dropped.
     ///
+    /// The place is looked up only when records are next asked for: [`StartAt::Latest`] passes over what is
+    /// written until then. [`assign`](Consumer::assign) does not.
+    ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`] if the partition is not read.
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
         self.fetcher.seek(partition, to)
     }
 
-    /// The offset of the next record that is given out, if it is known yet: it is not between an
-    /// assignment from the beginning, the end or a time and the first answer.
+    /// The offset of the next record that is given out, if it is known yet: a place that is to be
+    /// looked up is not, until [`recv`](Consumer::recv) has had the answer.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
         self.fetcher.position(partition)

@@ -152,6 +152,39 @@ async fn a_seek_and_an_unassignment_hold_within_a_batch() {
     assert_eq!((record.partition, record.offset), (other, Offset(9)));
 }
 
+/// As who sends a request does, and then waits for the reply.
+#[tokio::test(start_paused = true)]
+async fn what_is_written_after_an_assignment_at_the_end_is_read() {
+    let cluster = Cluster::start_in_memory(1, &[("t", 1)]);
+    let client = connect_in_memory(&cluster).await;
+    let producer = client.producer().build();
+    send_numbers(&producer, 1, 0..1).await;
+    producer.flush().await;
+    let (mut of_one, mut of_all) = (client.consumer().build(), client.consumer().build());
+    of_one.assign(partition(0), StartAt::Latest).await.unwrap();
+    of_all
+        .assign_topic(&topic(), StartAt::Latest)
+        .await
+        .unwrap();
+    send_numbers(&producer, 1, 1..2).await;
+    producer.flush().await;
+    for mut consumer in [of_one, of_all] {
+        let record = timeout(Duration::from_secs(5), consumer.recv()).await;
+        assert_eq!(record.unwrap().unwrap().offset, Offset(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_assigned_at_the_end_unless_all_ends_are_told() {
+    let cluster = Cluster::start_in_memory(1, &[("t", 2)]);
+    cluster.set_led(false);
+    cluster.move_leader("t", 0, 0);
+    let mut consumer = connect_in_memory(&cluster).await.consumer().build();
+    let assigned = consumer.assign_topic(&topic(), StartAt::Latest).await;
+    assert!(matches!(assigned, Err(ConsumeError::Call(_))));
+    assert_eq!(consumer.assigned().count(), 0);
+}
+
 #[tokio::test]
 async fn a_consumer_is_a_stream() {
     let cluster = Cluster::start(2, &[("t", 2)], 1).await;

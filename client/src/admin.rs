@@ -232,16 +232,11 @@ impl Admin {
         &self,
         topic: &TopicName,
     ) -> Result<Arc<TopicDescription>, AdminError> {
-        // Asking for all topics never creates one.
-        let topics = self.cluster.all_topics().await?;
-        topics
-            .into_iter()
-            .find(|described| described.name == *topic)
-            .ok_or_else(|| {
-                AdminError::Metadata(crate::MetadataError::UnknownTopic {
-                    topic: topic.to_string(),
-                })
+        self.cluster.describe(topic).await?.ok_or_else(|| {
+            AdminError::Metadata(crate::MetadataError::UnknownTopic {
+                topic: topic.to_string(),
             })
+        })
     }
 
     /// The configurations of a topic, with their defaults.

@@ -361,6 +361,16 @@ impl Cluster {
         Ok(self.metadata().topics.values().cloned().collect())
     }
 
+    /// The description of one topic, if it is there, by a question that is asked after this call.
+    pub(crate) async fn describe(
+        &self,
+        name: &TopicName,
+    ) -> Result<Option<Arc<TopicDescription>>, CallError> {
+        let _turn = self.refreshing.lock().await;
+        self.ask(Some(vec![requested_topic(name)]), false).await?;
+        Ok(self.metadata().topic(name).cloned())
+    }
+
     /// The description of a topic that somebody wants to write to or to read, from what is known or else
     /// from the cluster, which may create it.
     pub(crate) async fn topic(

@@ -4,7 +4,7 @@
 mod answers;
 mod session;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ enum Event {
         asked: Vec<Asked>,
         answers: Vec<Result<Offset, CallError>>,
     },
-    Refreshed(Result<(), CallError>),
+    Refreshed,
     /// A wait is over.
     Rested,
     /// Time to look after fetches that are on the way.
@@ -150,7 +150,8 @@ pub(super) struct Fetcher {
     rest_ends: Option<Instant>,
     next_fetch: u64,
     refreshing: bool,
-    refresh_wanted: bool,
+    /// The topics whose metadata are to be asked for next. One that was deleted is so for ever.
+    doubted: BTreeSet<TopicName>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
 }
 
@@ -256,7 +257,7 @@ impl Fetcher {
             rest_ends: None,
             next_fetch: 0,
             refreshing: false,
-            refresh_wanted: false,
+            doubted: BTreeSet::new(),
             events: FuturesUnordered::new(),
         }
     }
@@ -437,9 +438,7 @@ impl Fetcher {
     /// Begins every request that is wanted and has room.
     fn ask(&mut self) {
         self.batches_until_ask = self.partitions.len() / PARTITIONS_PER_BATCH;
-        if self.refresh_wanted && !self.refreshing {
-            self.refresh();
-        }
+        self.refresh();
         self.locate();
         if self.buffered_bytes() >= self.options.prefetch_bytes {
             return;
@@ -477,7 +476,7 @@ impl Fetcher {
                         is_stale(assigned.answered_at) || assigned.high_watermark > Some(offset);
                     wanted.asked.push(assigned.asked_at(partition, offset));
                 }
-                None => self.refresh_wanted = true,
+                None => _ = self.doubted.insert(partition.topic.clone()),
             }
         }
         replaced.into_iter().for_each(|it| self.replaced(it));
@@ -490,9 +489,7 @@ impl Fetcher {
                 self.fetch(leader, wanted.asked);
             }
         }
-        if self.refresh_wanted && !self.refreshing {
-            self.refresh();
-        }
+        self.refresh();
     }
 
     /// The brokers that are to be asked for their quiet partitions, if for no others.
@@ -611,7 +608,7 @@ impl Fetcher {
                 continue;
             }
             if !self.release_moved(broker, fetching.number) {
-                self.refresh_wanted = true;
+                self.doubted = self.assigned().map(|it| it.topic.clone()).collect();
                 continue;
             }
             tracing::debug!(broker, stage = ?fetching.stage, "is silent and was deposed");
@@ -684,16 +681,20 @@ impl Fetcher {
     }
 
     fn refresh(&mut self) {
+        if self.refreshing || self.doubted.is_empty() {
+            return;
+        }
         self.refreshing = true;
-        self.refresh_wanted = false;
-        let mut topics: Vec<TopicName> = self.assigned().map(|of| of.topic.clone()).collect();
-        topics.dedup();
+        let topics = Vec::from_iter(std::mem::take(&mut self.doubted));
         let cluster = Arc::clone(&self.cluster);
         self.events.push(unattended(async move {
-            let refreshed = cluster.refresh(&topics).await;
+            // What has raised the doubt raises it again.
+            if let Err(error) = cluster.refresh(&topics).await {
+                tracing::debug!(%error, "no metadata");
+            }
             // A leader that is not there yet is asked for again, but not in a tight loop.
             tokio::time::sleep(REFRESH_INTERVAL).await;
-            Event::Refreshed(refreshed)
+            Event::Refreshed
         }));
     }
 
@@ -706,13 +707,7 @@ impl Fetcher {
                     assigned.resting = false;
                 }
             }
-            Event::Refreshed(result) => {
-                self.refreshing = false;
-                if let Err(error) = result {
-                    tracing::debug!(%error, "no metadata");
-                    self.refresh_wanted = true;
-                }
-            }
+            Event::Refreshed => self.refreshing = false,
             Event::Located { asked, answers } => {
                 for (asked, answer) in asked.iter().zip(answers) {
                     self.located(asked, answer);
@@ -739,7 +734,7 @@ impl Fetcher {
 
     fn replaced(&mut self, partition: TopicPartition) {
         // Who has said so may be behind.
-        self.refresh_wanted = true;
+        self.doubted.insert(partition.topic.clone());
         self.rest(&partition);
         if let Some(assigned) = self.partitions.get_mut(&partition) {
             assigned.error = Some(ConsumeError::TopicReplaced { partition });

@@ -441,3 +441,27 @@ async fn a_new_leader_is_found_while_others_keep_asking_about_other_topics() {
     cluster.move_leader("t", 0, 1);
     send().await;
 }
+
+/// The others may have thousands of partitions.
+#[tokio::test(start_paused = true)]
+async fn one_topic_without_a_leader_makes_nobody_ask_about_the_others() {
+    let cluster = Cluster::start_in_memory(1, &[("t", 1), ("other", 1)]);
+    cluster.set_led(false);
+    cluster.move_leader("other", 0, 0);
+    let client = connect_in_memory(&cluster).await;
+    let mut consumer = client.consumer().build();
+    let both = [partition(0), TopicPartition::new("other", 0).unwrap()];
+    for each in both.clone() {
+        consumer
+            .assign(each, StartAt::Offset(Offset(0)))
+            .await
+            .unwrap();
+    }
+    let before = cluster.descriptions("other");
+    let read = tokio::time::timeout(Duration::from_secs(1), consumer.recv());
+    read.await.unwrap_err();
+    assert!(cluster.descriptions("t") > 5);
+    client.admin().offsets(&both, StartAt::Latest).await;
+    client.admin().describe_topic(&topic()).await.unwrap();
+    assert_eq!(cluster.descriptions("other"), before);
+}

@@ -81,6 +81,8 @@ struct State {
     listed: usize,
     /// How many have asked who leads.
     described: usize,
+    /// How often each topic was described.
+    descriptions: BTreeMap<String, usize>,
     /// How many connections have been made.
     dialled: usize,
     /// How many requests have asked for records.
@@ -202,6 +204,7 @@ impl Cluster {
             produce_takes: Duration::ZERO,
             listed: 0,
             described: 0,
+            descriptions: BTreeMap::new(),
             dialled: 0,
             fetches: 0,
         };
@@ -265,6 +268,10 @@ impl Cluster {
 
     pub(crate) fn described(&self) -> usize {
         self.state.lock().unwrap().described
+    }
+
+    pub(crate) fn descriptions(&self, topic: &str) -> usize {
+        self.state.lock().unwrap().descriptions[topic]
     }
 
     pub(crate) fn dialled(&self) -> usize {
@@ -579,6 +586,9 @@ impl State {
                 .collect(),
             None => self.topics.keys().cloned().collect(),
         };
+        for name in &names {
+            *self.descriptions.entry(name.clone()).or_default() += 1;
+        }
         MetadataResponse::default()
             .with_brokers(brokers.collect())
             .with_controller_id(BrokerId(0))

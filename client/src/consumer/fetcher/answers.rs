@@ -111,7 +111,7 @@ impl Fetcher {
         match kind {
             ConsumeErrorKind::Code(ErrorCode::OffsetOutOfRange) => self.out_of_range(asked),
             ConsumeErrorKind::Code(error) if error.is_retriable() => {
-                self.refresh_wanted = true;
+                self.doubted.insert(asked.partition.topic.clone());
                 self.rest(&asked.partition);
             }
             ConsumeErrorKind::Code(error) => {
@@ -119,7 +119,7 @@ impl Fetcher {
                 self.set_error(asked, ConsumeError::Refused { partition, error });
             }
             ConsumeErrorKind::Call(error) if error.is_retriable() => {
-                self.refresh_wanted = true;
+                self.doubted.insert(asked.partition.topic.clone());
                 self.rest(&asked.partition);
             }
             ConsumeErrorKind::Call(error) => {

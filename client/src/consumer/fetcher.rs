@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use self::session::Session;
 use super::buffer::{Fetched, NextBatch};
 use super::{ConsumedRecord, ConsumerOptions, StartAt};
-use crate::cluster::{Backoff, Cluster, Lane, TopicDescription};
+use crate::cluster::{Backoff, Cluster, Lane, Metadata, TopicDescription};
 use crate::connection::Connection;
 use crate::error::{CallError, ConnectError, ConsumeError};
 use crate::offsets::{OffsetQuery, list_offsets};
@@ -449,7 +449,7 @@ impl Fetcher {
         let max_wait = self.options.max_wait;
         let is_stale =
             |answered_at: Option<Instant>| answered_at.is_none_or(|at| at + max_wait <= now);
-        let mut by_leader = self.wanted_by_sessions(metadata.generation, is_stale);
+        let mut by_leader = self.wanted_by_sessions(&metadata, is_stale);
         let mut replaced = Vec::new();
         for (partition, assigned) in &self.partitions {
             let Place::At(offset) = assigned.place else {
@@ -495,7 +495,7 @@ impl Fetcher {
     /// The brokers that are to be asked for their quiet partitions, if for no others.
     fn wanted_by_sessions(
         &mut self,
-        generation: u64,
+        metadata: &Metadata,
         is_stale: impl Fn(Option<Instant>) -> bool,
     ) -> BTreeMap<i32, Wanted> {
         let mut by_leader = BTreeMap::<_, Wanted>::new();
@@ -503,10 +503,8 @@ impl Fetcher {
             if self.fetching.contains_key(&broker) {
                 continue;
             }
-            if session.generation != generation {
-                // Any of them may have another leader, or be of another topic.
-                session.dissolve(&mut self.partitions);
-            } else if !session.quiet.is_empty() {
+            session.review(broker, metadata, &mut self.partitions);
+            if !session.quiet.is_empty() {
                 by_leader.entry(broker).or_default().is_due = is_stale(session.answered_at);
             }
         }

@@ -12,6 +12,7 @@ use highwater_record::{TopicName, TopicPartition};
 use tokio::time::Instant;
 
 use super::{Asked, Assigned, Place};
+use crate::cluster::Metadata;
 
 /// From so many partitions of one broker on, a session is asked for. With fewer it saves nothing to speak of, and
 /// would take one of the thousand places that Kafka has for them.
@@ -27,8 +28,8 @@ pub(super) struct Session {
     epoch: i32,
     /// Whether the next fetch may build on that one.
     stands: bool,
-    /// Of the metadata by which it was begun.
-    pub(super) generation: u64,
+    /// Of the metadata by which it was begun, or last reviewed.
+    generation: u64,
     pub(super) answered_at: Option<Instant>,
     pub(super) quiet: Partitions,
     /// The others that the broker remembers. The next request names each, to be read or to be forgotten.
@@ -114,6 +115,23 @@ impl Session {
         }
     }
 
+    /// Dissolves it, between two fetches, if newer metadata have a quiet partition with another leader than
+    /// `broker`, or in another topic. Most have not: whoever shares the client may have asked, about anything.
+    pub(super) fn review(&mut self, broker: i32, metadata: &Metadata, partitions: &mut Partitions) {
+        if std::mem::replace(&mut self.generation, metadata.generation) == metadata.generation {
+            return;
+        }
+        let stays = |(of, assigned): (&TopicPartition, &Assigned)| {
+            metadata.leader(&of.topic, of.partition) == Some(broker)
+                && metadata
+                    .topic(&of.topic)
+                    .is_some_and(|it| assigned.is_of(it))
+        };
+        if !self.quiet.iter().all(stays) {
+            self.dissolve(partitions);
+        }
+    }
+
     /// The next fetch names everything again. What one that is under way brings of quiet partitions is not taken.
     pub(super) fn dissolve(&mut self, partitions: &mut Partitions) {
         self.stands = false;
@@ -136,11 +154,13 @@ fn named(answer: &FetchResponse<Option<Bytes>>) -> impl Iterator<Item = TopicPar
 
 #[cfg(test)]
 mod tests {
+    use highwater_protocol::messages::Uuid;
     use highwater_protocol::{ErrorCode, FetchPartitionResponse, FetchTopicResponse};
     use highwater_record::Offset;
 
     use super::*;
     use crate::StartAt;
+    use crate::cluster::{Latest, PartitionDescription, TopicDescription};
 
     const END: Offset = Offset(5);
 
@@ -148,6 +168,7 @@ mod tests {
         let all = (0..count).map(|index| {
             let mut assigned = Assigned::new(StartAt::Offset(END), 0);
             assigned.high_watermark = Some(END);
+            assigned.topic_id = Some(Uuid::from_u128(1));
             (TopicPartition::new("t", index).unwrap(), assigned)
         });
         all.collect()
@@ -200,6 +221,40 @@ mod tests {
             let sent =
                 [(); 3].map(|()| round(&mut session, &mut partitions, id, &[]).session_epoch);
             assert_eq!((sent, partitions.len()), (epochs, awake));
+        }
+    }
+
+    #[test]
+    fn a_session_outlasts_metadata_that_change_nothing_for_it() {
+        for (topic_id, last_leader, next_epoch) in [
+            (1, Some(0), 2),
+            (1, Some(1), 0),
+            (1, None, 0),
+            (2, Some(0), 0),
+        ] {
+            let (mut session, mut partitions) = (Session::default(), at_their_ends(20));
+            for _ in 0..2 {
+                round(&mut session, &mut partitions, 7, &[]);
+            }
+            let described = |index| PartitionDescription {
+                leader: if index < 19 { Some(0) } else { last_leader },
+                leader_epoch: 1,
+                replicas: vec![0, 1],
+                in_sync_replicas: vec![0, 1],
+            };
+            let latest = Latest::default();
+            latest.set_topics([TopicDescription {
+                name: TopicName::new("t").unwrap(),
+                id: Uuid::from_u128(topic_id),
+                is_internal: false,
+                partitions: (0..20).map(|index| (index, described(index))).collect(),
+            }]);
+            session.review(0, &latest.get(), &mut partitions);
+            let request = round(&mut session, &mut partitions, 7, &[]);
+            assert_eq!(
+                request.session_epoch, next_epoch,
+                "{topic_id}, {last_leader:?}"
+            );
         }
     }
 

@@ -20,6 +20,8 @@ mod crowds;
 mod extremes;
 mod producers;
 mod silence;
+mod topics;
+mod versions;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -253,121 +255,6 @@ fn error_codes(codes: impl IntoIterator<Item = i16>) -> Vec<ErrorCode> {
 }
 
 #[test]
-fn topics_are_created_described_changed_and_deleted() {
-    let mut nodes = Nodes::single();
-    let client = nodes.connect(1, 0);
-    let topic = |topic: &str, partitions: i32| {
-        CreatableTopic::default()
-            .with_name(name(topic))
-            .with_num_partitions(partitions)
-            .with_replication_factor(-1)
-    };
-    let request = CreateTopicsRequest::default()
-        .with_topics(vec![topic("a", 2), topic("b", 0), topic("a b", 1)])
-        .with_timeout_ms(5_000);
-    let created = nodes.ask(client, &request, 7).topics;
-    assert_eq!(
-        error_codes(created.iter().map(|topic| topic.error_code)),
-        [
-            ErrorCode::None,
-            ErrorCode::InvalidPartitions,
-            ErrorCode::InvalidTopicException,
-        ]
-    );
-    assert_eq!(created[0].num_partitions, 2);
-    assert_eq!(created[0].replication_factor, 1);
-    let again = nodes.ask(client, &request, 7);
-    let code = ErrorCode::from_code(again.topics[0].error_code);
-    assert_eq!(code, ErrorCode::TopicAlreadyExists);
-
-    let resource = |kind: i8, resource: &str, config: &str, value: &str| {
-        let config = AlterableConfig::default()
-            .with_name(text(config))
-            .with_config_operation(0)
-            .with_value(Some(text(value)));
-        AlterConfigsResource::default()
-            .with_resource_type(kind)
-            .with_resource_name(text(resource))
-            .with_configs(vec![config])
-    };
-    let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![
-        resource(4, "1", "x", "1"),
-        resource(2, "a", "max.message.bytes", "300"),
-        resource(2, "nowhere", "retention.ms", "300"),
-    ]);
-    let altered = nodes.ask(client, &alter, 1).responses;
-    assert_eq!(
-        error_codes(altered.iter().map(|resource| resource.error_code)),
-        [
-            ErrorCode::InvalidRequest,
-            ErrorCode::None,
-            ErrorCode::UnknownTopicOrPartition,
-        ]
-    );
-
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(2)
-        .with_resource_name(text("a"))
-        .with_configuration_keys(None);
-    let describe = DescribeConfigsRequest::default()
-        .with_resources(vec![resource])
-        .with_include_synonyms(true);
-    let described = nodes.ask(client, &describe, 4);
-    let configs = &described.results[0].configs;
-    assert_eq!(configs.len(), crate::TOPIC_CONFIGS.len());
-    let mut configs = configs.iter();
-    let size = configs.find(|config| &*config.name == "max.message.bytes");
-    let size = size.unwrap();
-    assert_eq!(size.value.as_deref(), Some("300"));
-    assert_eq!((size.config_source, size.synonyms.len()), (1, 2));
-
-    let time = nodes.wall_ms();
-    let large = batch(time, &["x".repeat(300).as_str()], None);
-    let refused = nodes.produce(client, "a", 0, &large).error;
-    assert_eq!(refused, ErrorCode::MessageTooLarge);
-    let small = batch(time, &["x"], None);
-    assert_eq!(nodes.produce(client, "a", 0, &small).base_offset, 0);
-
-    let controller = nodes.desk(NodeId(1)).controller();
-    let group = controller.topic("a").unwrap().partitions()[0].group;
-    assert!(nodes.has_group(NodeId(1), group));
-    let delete = DeleteTopicsRequest::default()
-        .with_topic_names(vec![name("a"), name("b")])
-        .with_timeout_ms(5_000);
-    let deleted = nodes.ask(client, &delete, 5).responses;
-    assert_eq!(
-        error_codes(deleted.iter().map(|topic| topic.error_code)),
-        [ErrorCode::None, ErrorCode::UnknownTopicOrPartition]
-    );
-    nodes.run_until("its groups are gone", |nodes| {
-        !nodes.has_group(NodeId(1), group)
-    });
-    let all = MetadataRequest::default().with_topics(None);
-    assert!(nodes.ask(client, &all, 12).topics.is_empty());
-}
-
-#[test]
-fn what_a_deleted_topic_left_is_gone_after_a_restart() {
-    let mut nodes = Nodes::single();
-    let client = nodes.connect(1, 0);
-    nodes.ask(client, &metadata(&["a", "b"]), 12);
-    let delete = DeleteTopicsRequest::default()
-        .with_topic_names(vec![name("a")])
-        .with_timeout_ms(5_000);
-    nodes.ask(client, &delete, 5);
-    nodes.kill(NodeId(1));
-    nodes.start(NodeId(1));
-    nodes.run_until("it is back", Nodes::is_ready);
-    let controller = nodes.desk(NodeId(1)).controller();
-    let live: Vec<_> = controller.groups().collect();
-    assert_eq!(live.len(), 4);
-    for group in (1..controller.next_group().0).map(crate::GroupId) {
-        let is_here = nodes.has_group(NodeId(1), group);
-        assert_eq!(is_here, live.contains(&group), "{group}");
-    }
-}
-
-#[test]
 fn several_shards_answer_for_each_other() {
     let mut nodes = Nodes::new(Shape {
         nodes: 1,
@@ -396,94 +283,6 @@ fn several_shards_answer_for_each_other() {
     let one = nodes.ask(client, &init_producer_id(), 4).producer_id;
     let other = nodes.ask(reader, &init_producer_id(), 4).producer_id;
     assert_ne!(one, other);
-}
-
-#[test]
-fn three_nodes_create_from_anywhere_and_go_on_without_the_leader() {
-    let mut nodes = Nodes::new(Shape {
-        nodes: 3,
-        shards: 1,
-        auto_create: true,
-    });
-    let clients: Vec<Client> = (1..=3).map(|node| nodes.connect(node, 0)).collect();
-    // One of them leads the controller; the others must ask it.
-    for (client, topic) in clients.iter().zip(["a", "b", "c"]) {
-        let answer = nodes.ask(*client, &metadata(&[topic]), 12);
-        assert_eq!(codes(&answer), [ErrorCode::None], "{topic}");
-        assert_eq!(answer.topics[0].partitions[0].replica_nodes.len(), 3);
-        assert_eq!(answer.brokers.len(), 3);
-    }
-    let time = nodes.wall_ms();
-    let leader_of = |nodes: &mut Nodes, client: Client| {
-        let answer = nodes.ask(client, &metadata(&["a"]), 12);
-        answer.topics[0].partitions[0].leader_id.0
-    };
-    let leader = leader_of(&mut nodes, clients[0]);
-    let at = |node: i32| clients[usize::try_from(node - 1).unwrap()];
-    let acked = nodes.produce(at(leader), "a", 0, &batch(time, &["kept"], None));
-    assert_eq!((acked.error, acked.base_offset), (ErrorCode::None, 0));
-
-    let dead = NodeId(u32::try_from(leader).unwrap());
-    nodes.kill(dead);
-    let mut survivors = clients.iter();
-    let survivor = *survivors.find(|client| client.node != dead).unwrap();
-    let mut next = -1;
-    for _ in 0..100 {
-        next = leader_of(&mut nodes, survivor);
-        if next != -1 && next != leader {
-            break;
-        }
-        nodes.run_for(Duration::from_millis(100));
-    }
-    assert!(next != -1 && next != leader, "nobody took over");
-    let acked = nodes.produce(at(next), "a", 0, &batch(time, &["more"], None));
-    assert_eq!(acked.base_offset, 1);
-    let (read, _) = nodes.read(at(next), "a", 0, 0);
-    assert_eq!(read, ["kept", "more"]);
-    // Topics can be created by the two that are left, and the third learns of it.
-    let answer = nodes.ask(survivor, &metadata(&["d"]), 12);
-    assert_eq!(codes(&answer), [ErrorCode::None]);
-    assert_eq!(answer.brokers.len(), 2);
-    let mut partitions = answer.topics[0].partitions.iter();
-    assert!(partitions.all(|partition| partition.offline_replicas.len() == 1));
-    nodes.start(dead);
-    nodes.run_until("it is back", Nodes::is_ready);
-    assert!(nodes.desk(dead).controller().topic("d").is_some());
-}
-
-#[test]
-fn a_topic_that_is_made_while_two_of_five_are_away_can_be_written_to() {
-    let mut nodes = Nodes::new(Shape {
-        nodes: 5,
-        shards: 1,
-        auto_create: true,
-    });
-    nodes.kill(NodeId(4));
-    nodes.kill(NodeId(5));
-    let client = nodes.connect(2, 0);
-    let answer = nodes.ask(client, &metadata(&["a", "b", "c"]), 12);
-    assert_eq!(codes(&answer), [ErrorCode::None; 3]);
-    for topic in answer.topics {
-        let name = topic.name.unwrap();
-        for it in topic.partitions {
-            let leader = nodes.connect(it.leader_id.0.cast_unsigned(), 0);
-            let records = batch(nodes.wall_ms(), &["v"], None);
-            let acked = nodes.produce(leader, &name, it.partition_index, &records);
-            assert_eq!(acked.error, ErrorCode::None, "{it:?}");
-        }
-    }
-}
-
-#[test]
-fn topics_that_are_too_many_to_be_made_at_once_are_not_called_unknown() {
-    let mut nodes = Nodes::single();
-    let client = nodes.connect(1, 0);
-    let names: Vec<String> = (0..101).map(|it| format!("t{it}")).collect();
-    let request = metadata(&names.iter().map(String::as_str).collect::<Vec<_>>());
-    for last in [ErrorCode::LeaderNotAvailable, ErrorCode::None] {
-        let answer = nodes.ask(client, &request, 12);
-        assert_eq!(codes(&answer)[99..], [ErrorCode::None, last]);
-    }
 }
 
 #[test]
@@ -561,104 +360,6 @@ fn frame<C: Call>(call: &C, version: i16) -> Vec<u8> {
     };
     let chunks = call.encode(&header).unwrap();
     chunks.concat()[LENGTH_BYTES..].to_vec()
-}
-
-/// Asks in every version that is served; all of them must be understood and answered.
-fn in_every_version<C: Call>(nodes: &mut Nodes, mut request: impl FnMut(i16) -> C) {
-    let client = nodes.connect(1, 0);
-    let versions = C::KEY.versions();
-    for version in versions.served_min..=versions.max {
-        nodes.ask(client, &request(version), version);
-    }
-    assert!(!nodes.is_closed(client));
-}
-
-#[test]
-fn every_request_is_answered_in_every_version() {
-    let mut nodes = Nodes::single();
-    let client = nodes.connect(1, 0);
-    nodes.ask(client, &metadata(&["t"]), 12);
-    let time = nodes.wall_ms();
-    nodes.produce(client, "t", 0, &batch(time, &["x"], None));
-    let nodes = &mut nodes;
-
-    in_every_version(nodes, |version| match version {
-        0..3 => ApiVersionsRequest::default(),
-        _ => api_versions(),
-    });
-    in_every_version(nodes, |version| {
-        let request = MetadataRequest::default().with_allow_auto_topic_creation(true);
-        let topic = MetadataRequestTopic::default().with_name(Some(name(&format!("t{version}"))));
-        request.with_topics(Some(vec![topic]))
-    });
-    in_every_version(nodes, |_| {
-        produce("t", &[(0, batch(time, &["x"], None)), (7, Bytes::new())])
-    });
-    in_every_version(nodes, |_| fetch("t", &[(0, 0), (7, 0), (1, -1)]));
-    in_every_version(nodes, |_| list("t", &[(0, -1), (0, -2), (7, -1)]));
-    in_every_version(nodes, |_| {
-        let partition = OffsetForLeaderPartition::default()
-            .with_current_leader_epoch(-1)
-            .with_leader_epoch(1);
-        let topic = OffsetForLeaderTopic::default()
-            .with_topic(name("t"))
-            .with_partitions(vec![partition]);
-        OffsetForLeaderEpochRequest::default().with_topics(vec![topic])
-    });
-    in_every_version(nodes, |version| match version {
-        0..4 => FindCoordinatorRequest::default().with_key(text("group")),
-        _ => FindCoordinatorRequest::default().with_coordinator_keys(vec![text("group")]),
-    });
-    in_every_version(nodes, |_| init_producer_id());
-    in_every_version(nodes, |version| {
-        let topic = CreatableTopic::default()
-            .with_name(name(&format!("created{version}")))
-            .with_num_partitions(2)
-            .with_replication_factor(1);
-        let wrong = topic.clone().with_name(name("a/b"));
-        CreateTopicsRequest::default().with_topics(vec![topic, wrong])
-    });
-    in_every_version(nodes, |version| {
-        let known = name(&format!("created{}", version + 1));
-        let request = DeleteTopicsRequest::default().with_timeout_ms(1_000);
-        match version {
-            ..6 => request.with_topic_names(vec![known, name("nowhere")]),
-            _ => {
-                let state = |name| DeleteTopicState::default().with_name(name);
-                request.with_topics(vec![state(Some(known)), state(None)])
-            }
-        }
-    });
-    in_every_version(nodes, |_| {
-        let resource = |kind, resource: &str| {
-            DescribeConfigsResource::default()
-                .with_resource_type(kind)
-                .with_resource_name(text(resource))
-                .with_configuration_keys(None)
-        };
-        let resources = [
-            (2, "t"),
-            (2, "nowhere"),
-            (4, "1"),
-            (4, "9"),
-            (4, ""),
-            (8, "1"),
-        ];
-        let resources = resources.map(|(kind, name)| resource(kind, name));
-        DescribeConfigsRequest::default().with_resources(resources.to_vec())
-    });
-    in_every_version(nodes, |_| {
-        let config = AlterableConfig::default().with_name(text("retention.ms"));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(2)
-            .with_resource_name(text("t"))
-            .with_configs(vec![config.with_config_operation(1).with_value(None)]);
-        IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
-    });
-    in_every_version(nodes, |_| {
-        quorums(&[("t", 0), ("t", 7), ("__cluster_metadata", 0)])
-    });
-    in_every_version(nodes, |_| DescribeClusterRequest::default());
 }
 
 fn quorums(parts: &[(&str, i32)]) -> DescribeQuorumRequest {
@@ -760,59 +461,6 @@ fn a_node_tells_its_own_settings_and_nobody_elses() {
 }
 
 #[test]
-fn metadata_names_topics_as_each_version_may() {
-    let mut nodes = Nodes::single();
-    let client = nodes.connect(1, 0);
-    let created = nodes.ask(client, &metadata(&["t"]), 12);
-    let id = created.topics[0].topic_id;
-    let count = |nodes: &mut Nodes, request: MetadataRequest, version: i16| {
-        nodes.ask(client, &request, version).topics.len()
-    };
-    let none = || MetadataRequest::default().with_topics(Some(Vec::new()));
-    let all = || MetadataRequest::default().with_topics(None);
-    assert_eq!(
-        count(&mut nodes, none(), 0),
-        1,
-        "version 0 means all by none"
-    );
-    assert_eq!(count(&mut nodes, none(), 1), 0);
-    assert_eq!(count(&mut nodes, all(), 1), 1);
-    let by_id = |id| {
-        let topic = MetadataRequestTopic::default()
-            .with_name(None)
-            .with_topic_id(id);
-        MetadataRequest::default().with_topics(Some(vec![topic]))
-    };
-    let found = nodes.ask(client, &by_id(id), 12);
-    assert_eq!(
-        found.topics[0].name.as_ref().map(|name| &***name),
-        Some("t")
-    );
-    let mut as_java = metadata(&[""]);
-    as_java.topics.as_mut().unwrap()[0].topic_id = id;
-    assert_eq!(
-        nodes.ask(client, &as_java, 12).topics[0].name,
-        found.topics[0].name
-    );
-    let unknown = nodes.ask(client, &by_id(Uuid::from_u128(5)), 12);
-    assert_eq!(codes(&unknown), [ErrorCode::UnknownTopicId]);
-    // Nobody may create what cannot be, or is not to be.
-    let refused = nodes.ask(client, &metadata(&["a b", ""]), 12);
-    assert_eq!(codes(&refused), [ErrorCode::InvalidTopicException; 2]);
-    let only_looking = metadata(&["new"]).with_allow_auto_topic_creation(false);
-    let refused = nodes.ask(client, &only_looking, 12);
-    assert_eq!(codes(&refused), [ErrorCode::UnknownTopicOrPartition]);
-    let mut strict = Nodes::new(Shape {
-        nodes: 1,
-        shards: 1,
-        auto_create: false,
-    });
-    let client = strict.connect(1, 0);
-    let refused = strict.ask(client, &metadata(&["new"]), 12);
-    assert_eq!(codes(&refused), [ErrorCode::UnknownTopicOrPartition]);
-}
-
-#[test]
 fn small_requests_do_not_become_huge_answers() {
     let mut nodes = Nodes::single();
     let client = nodes.connect(1, 0);
@@ -872,44 +520,6 @@ fn records_are_found_by_time() {
             timestamp - time
         );
     }
-}
-
-#[test]
-fn the_controllers_state_comes_from_a_footer_and_the_records_behind_it() {
-    let mut nodes = Nodes::single();
-    let client = nodes.connect(1, 0);
-    nodes.ask(client, &metadata(&["t"]), 12);
-    // The first file of a group has 128 KiB.
-    for value in 0..1_000 {
-        let config = AlterableConfig::default()
-            .with_name(text("retention.ms"))
-            .with_config_operation(0)
-            .with_value(Some(text(&(1_000_000 + value).to_string())));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(2)
-            .with_resource_name(text("t"))
-            .with_configs(vec![config]);
-        let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let altered = nodes.ask(client, &alter, 1);
-        assert_eq!(altered.responses[0].error_code, 0);
-    }
-    let before = nodes.desk(NodeId(1)).controller().clone();
-    nodes.run_for(Duration::from_secs(5));
-    nodes.kill(NodeId(1));
-    nodes.start(NodeId(1));
-    nodes.run_until("it is back", Nodes::is_ready);
-    let desk = nodes.desk(NodeId(1));
-    let restored = desk.restored_at();
-    assert!(
-        restored > crate::LogIndex(100),
-        "no footer was used: {restored:?}"
-    );
-    assert!(restored < before.applied());
-    assert_eq!(desk.controller().topic("t"), before.topic("t"));
-    assert_eq!(desk.controller().next_group(), before.next_group());
-    let client = nodes.connect(1, 0);
-    let record = batch(nodes.wall_ms(), &["x"], None);
-    assert_eq!(nodes.produce(client, "t", 0, &record).base_offset, 0);
 }
 
 #[test]

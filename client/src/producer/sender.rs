@@ -34,6 +34,11 @@ pub(super) const REQUESTS_IN_FLIGHT_MAX: usize = 5;
 /// Bytes of batches in one request, unless a single batch is larger.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
+/// A request is for as many partitions as could fill it, but may be for so many however large batches may become.
+/// With fewer, small batches for a distant broker wait for several round trips. With any number, a broker that is
+/// short of time gets more and smaller writes, and answers later still (`docs/performance.md`).
+const REQUEST_PARTITIONS: usize = 16;
+
 /// How often the sender looks for records that have waited too long.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -266,7 +271,8 @@ impl Sender {
     /// One request to each leader that may have one; whether any was sent.
     fn send_round(&mut self, ready: &[Slot], now: Instant) -> bool {
         let metadata = self.cluster.metadata();
-        let slots_max = REQUEST_BYTES_MAX / self.options.batch_bytes.max(1) + 1;
+        let full_batches = REQUEST_BYTES_MAX / self.options.batch_bytes.max(1);
+        let slots_max = (full_batches + 1).max(REQUEST_PARTITIONS);
         // What each leader gets; nothing for those that cannot have a request now.
         let mut by_leader: BTreeMap<i32, Option<Vec<Slot>>> = BTreeMap::new();
         // How many leaders could take more. Those that were not met yet might; and without any, what

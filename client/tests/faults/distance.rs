@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::Cluster;
-use crate::{connect_in_memory, topic};
+use crate::{connect_in_memory, send_numbers, topic};
 
 const MS: Duration = Duration::from_millis(1);
 const ROUND_TRIP: Duration = Duration::from_millis(120);
@@ -56,6 +56,19 @@ async fn who_sends_little_is_spaced_no_more() {
     }
     let wait = longest_wait(&producer, 4, 1).await;
     assert!(wait < ROUND_TRIP + 5 * MS, "{wait:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_batches_share_requests_although_large_ones_are_allowed() {
+    let cluster = Cluster::start_in_memory(1, &[("t", 80)]);
+    cluster.delay_answers(ROUND_TRIP);
+    let client = connect_in_memory(&cluster).await;
+    let producer = client.producer().batch_bytes(1 << 20).build();
+    longest_wait(&producer, 1, 1).await;
+    let begun = Instant::now();
+    send_numbers(&producer, 80, 0..80).await;
+    producer.flush().await;
+    assert!(begun.elapsed() < 2 * ROUND_TRIP, "{:?}", begun.elapsed());
 }
 
 /// Is connected, but does not know of [`topic`] yet.

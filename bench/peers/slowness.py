@@ -4,6 +4,7 @@
     slowness.py --dir /var/lib
 
 distance: one partition, with round trips of 2, 20 and 80 ms between nodes; the client is near all of them.
+keys: 20 and 80 ms, and a thousand records a second with keys, which go all over a thousand partitions.
 loss: the same with 1 and 20 ms, and one in a hundred packets between nodes is lost.
 rival: 20 ms, and the leader's way out carries 40 MB/s, with a queue of 2 or 20 ms: alone, and beside a stream of TCP with CUBIC.
 disk: each node's takes 100 MB/s, and then that of one 5. Needs the cgroup blkio (version 1).
@@ -107,6 +108,18 @@ def distance(options: argparse.Namespace) -> Figures:
                 report = produce(site, 1, 2, "--rate", rate, "--linger-ms", 0)
                 for percentile in ("p50", "p99"):
                     yield f"{ms} ms: {rate} records/s, {percentile} in ms", report[f"{percentile}_us"] / 1e3
+
+
+def keys(options: argparse.Namespace) -> Figures:
+    for ms in (20, 80):
+        with cluster(options, ms, partitions=1_000) as site:
+            load = ["--producers", 1, "--rate", 1_000, *KEYED]
+            # Partitions elect, and make their files.
+            produce(site, 0, 6, *load)
+            for kib in (16, 256, 1_024):
+                report = produce(site, 1, 3, *load, "--batch-bytes", kib << 10)
+                for percentile in ("p50", "p99"):
+                    yield f"{ms} ms: batches of up to {kib} KiB, {percentile} in ms", report[f"{percentile}_us"] / 1e3
 
 
 def loss(options: argparse.Namespace) -> Figures:
@@ -251,4 +264,4 @@ def main(description: str, *cases: Callable[[argparse.Namespace], Figures]) -> N
 
 
 if __name__ == "__main__":
-    main(__doc__, distance, loss, rival, disk, processor, link)
+    main(__doc__, distance, keys, loss, rival, disk, processor, link)

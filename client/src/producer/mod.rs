@@ -407,6 +407,8 @@ impl Producer {
     /// yet, as it is with its first record, or the memory is used up: [`send`](Producer::send) waits
     /// then. For those who cannot wait, or send so many that a future for each is too much.
     ///
+    /// Only `send` asks the cluster about a topic: to try again and again does not make it known.
+    ///
     /// # Errors
     /// As [`send`](Producer::send).
     pub fn try_send(&self, record: &Record) -> Result<Option<Delivery>, ProduceError> {

@@ -55,6 +55,9 @@ const DIAL_SLOW_AFTER: Duration = Duration::from_millis(250);
 /// How old metadata may become: a topic may have got more partitions.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
 
+/// The same of a topic with partitions that had no leader, while records are sent.
+const LEADERLESS_AGE_MAX: Duration = Duration::from_secs(2);
+
 /// What the sender waits for besides its caller.
 enum Event {
     Connected {
@@ -139,6 +142,7 @@ pub(super) struct Sender {
     /// The same while a broker owes an answer: an acknowledgement does not end it.
     slow_backoff: Backoff,
     metadata_ages_at: Instant,
+    leaderless_age_at: Instant,
     identifying: bool,
     identify_at: Option<Instant>,
     identify_backoff: Backoff,
@@ -178,6 +182,7 @@ impl Sender {
             refresh_backoff: Backoff::default(),
             slow_backoff: Backoff::default(),
             metadata_ages_at: Instant::now() + METADATA_AGE_MAX,
+            leaderless_age_at: Instant::now() + LEADERLESS_AGE_MAX,
             identifying: false,
             identify_at: None,
             identify_backoff: Backoff::default(),
@@ -210,6 +215,9 @@ impl Sender {
         self.identify(now);
         self.abandon_deposed(now);
         self.refresh(now);
+        if !due.is_empty() {
+            self.refresh_leaderless(now);
+        }
         // Few of many partitions have something to send at a time. What is to be sent again goes
         // first, and then what has waited longest: in any other order those at its end would wait
         // for ever while brokers have more to do than they can.
@@ -685,10 +693,35 @@ impl Sender {
         if self.refreshing || self.refresh_at.is_none_or(|at| at > now) {
             return;
         }
-        self.refreshing = true;
         self.refresh_at = None;
-        let topics: BTreeSet<&TopicName> = self.partitions.iter().map(|of| &of.topic).collect();
-        let topics: Vec<TopicName> = topics.into_iter().cloned().collect();
+        self.ask_about(self.topics().cloned().collect());
+    }
+
+    /// Records without a key pass over a partition without a leader, so none of them finds out that it has one again.
+    fn refresh_leaderless(&mut self, now: Instant) {
+        if self.refreshing || now < self.leaderless_age_at {
+            return;
+        }
+        self.leaderless_age_at = now + LEADERLESS_AGE_MAX;
+        let metadata = self.cluster.metadata();
+        let leaderless: Vec<_> = self
+            .topics()
+            .filter_map(|name| metadata.topic(name))
+            .filter(|topic| topic.partitions.values().any(|it| it.leader.is_none()))
+            .map(|topic| topic.name.clone())
+            .collect();
+        if !leaderless.is_empty() {
+            self.ask_about(leaderless);
+        }
+    }
+
+    /// Those that were sent to, each once.
+    fn topics(&self) -> impl Iterator<Item = &TopicName> {
+        BTreeSet::from_iter(self.partitions.iter().map(|of| &of.topic)).into_iter()
+    }
+
+    fn ask_about(&mut self, topics: Vec<TopicName>) {
+        self.refreshing = true;
         let cluster = Arc::clone(&self.cluster);
         self.events.push(Box::pin(async move {
             Event::Refreshed(cluster.refresh(&topics).await)

@@ -465,3 +465,27 @@ async fn one_topic_without_a_leader_makes_nobody_ask_about_the_others() {
     client.admin().describe_topic(&topic()).await.unwrap();
     assert_eq!(cluster.descriptions("other"), before);
 }
+
+/// As for a producer that has begun during an election. Nothing fails that would make it ask again.
+#[tokio::test(start_paused = true)]
+async fn records_without_a_key_come_back_to_a_partition_that_had_no_leader() {
+    let cluster = Cluster::start_in_memory(1, &[("t", 2)]);
+    cluster.set_led(false);
+    cluster.move_leader("t", 0, 0);
+    let client = connect_in_memory(&cluster).await;
+    let producer = client.producer().batch_bytes(1).build();
+    let questions_in_five_seconds = async || {
+        let before = cluster.described();
+        for _ in 0..50 {
+            let sent = producer.send(Record::new(&topic()).value("v")).await;
+            sent.unwrap().await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        cluster.described() - before
+    };
+    assert!(questions_in_five_seconds().await <= 4);
+    cluster.move_leader("t", 1, 0);
+    questions_in_five_seconds().await;
+    assert!(cluster.batches("t", 1) > 10);
+    assert_eq!(questions_in_five_seconds().await, 0);
+}

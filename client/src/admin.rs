@@ -148,6 +148,8 @@ impl Admin {
 
     /// For how long [`offsets`](Admin::offsets) asks again while none of the partitions that are left gets
     /// a leader who answers. With zero it asks once. A request that is under way is not cut short. Default: 15 s.
+    ///
+    /// A leader that cannot be dialled is tried for 5 s at most, and a cluster of which no broker can be is not waited for.
     #[must_use]
     pub fn leader_wait(mut self, wait: Duration) -> Self {
         self.leader_wait = wait;

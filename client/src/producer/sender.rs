@@ -37,7 +37,7 @@ pub(super) const REQUESTS_IN_FLIGHT_MAX: usize = 5;
 /// Bytes of batches in one request, unless a single batch is larger.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// A request is for as many partitions as could fill it, but may be for so many however large batches may become.
+/// A request is for as many partitions as could fill it, or for so many while it has room for another full batch.
 /// With fewer, small batches for a distant broker wait for several round trips. With any number, a broker that is
 /// short of time gets more and smaller writes, and answers later still (`docs/performance.md`).
 const REQUEST_PARTITIONS: usize = 16;

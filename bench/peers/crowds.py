@@ -4,11 +4,12 @@
     crowds.py --dir /var/lib [--kafka] now=target/release/highwater [before=BINARY]
 
 tail: all wait at the end of that partition.
+gathering: the same, each for a MiB or for 5 s.
 history: each reads it from a place of its own, in batches of 16 KiB, and begins again when it is through.
 small: the same in batches of one record of 500 bytes.
 metadata: each asks over and over for a topic of a thousand partitions, which is made when the other kinds are done with.
 
-`highwater bench end-to-end` sends and reads 100 records a second meanwhile. The crowd is this script, with a connection
+`highwater bench end-to-end` sends and reads records at --rate meanwhile. The crowd is this script, with a connection
 over TCP for each client: it looks at no record, and yet is often the bound of the MB/s. Builds take turns; Kafka has its
 own afterwards. Retries are those of a whole run, with its warm-up. Servers and folders are gone when it ends, also by Ctrl-C.
 """
@@ -35,13 +36,14 @@ from report import Spread, aligned
 HERE = pathlib.Path(__file__).parent
 # What the topic of each kind of crowd is filled with.
 FILLS = {"tail": "--rate 100 --seconds 1",
+         "gathering": "--rate 100 --seconds 1",
          "history": "--rate 50000 --seconds 6 --batch-bytes 16384 --producers 8",
          "small": "--rate 20000 --seconds 3 --record-bytes 500 --batch-bytes 700 --producers 16 --linger-ms 0",
          "metadata": "--rate 100 --seconds 1"}
 WIDE, WIDE_PARTITIONS = "wide", 1_000
 CROWDS = "tail:300 tail:2000 history:300 history:2000 small:300 metadata:1000"
 COLUMNS = [("MB/s", 0), ("% got nothing", 0), ("empty answers/s", 0), ("told to retry", 0), ("acknowledged p50 ms", 1),
-           ("p99", 1), ("read p50", 1), ("p99", 1)]
+           ("p99", 1), ("read p50", 1), ("p99", 1), ("CPU ms a record, servers", 2)]
 WARM_UP_S = 3
 WARM_UP_CROWD = 100
 # A node lets a thousand in from one address in a second.
@@ -57,6 +59,8 @@ OFFSET_NOT_AVAILABLE = 78
 
 class Consumer:
     """Of partition 0, by fetches of version 4 with the default limits of Java's."""
+
+    max_wait_ms, min_bytes, max_bytes = 500, 1, 1 << 20
 
     def __init__(self, address: str, topic: str, number: int = 0):
         source = (f"127.0.0.{2 + number // PER_ADDRESS}", 0)
@@ -85,8 +89,8 @@ class Consumer:
         return self.look_at(answer)
 
     def request(self) -> bytes:
-        return struct.pack(f">hhih iiiib ih{len(self.topic)}s iiqi", 1, 4, 0, -1, -1, 500, 1, 50 << 20, 0,
-                           1, len(self.topic), self.topic, 1, 0, self.offset, 1 << 20)
+        return struct.pack(f">hhih iiiib ih{len(self.topic)}s iiqi", 1, 4, 0, -1, -1, self.max_wait_ms, self.min_bytes,
+                           50 << 20, 0, 1, len(self.topic), self.topic, 1, 0, self.offset, self.max_bytes)
 
     def look_at(self, answer: memoryview | bytearray) -> int:
         """Goes on behind its whole batches, and gives their bytes."""
@@ -99,6 +103,12 @@ class Consumer:
                 break
             at, self.offset = at + BATCH_PREFIX_BYTES + length, base + delta + 1
         return at - first
+
+
+class Gatherer(Consumer):
+    """One that wants few, large answers."""
+
+    max_wait_ms, min_bytes = 5_000, 1 << 20
 
 
 class Newcomer(Consumer):
@@ -127,19 +137,20 @@ def find_end(driver: KafkaDriver, topic: str, room: memoryview) -> tuple[str, in
     raise Failed(f"nobody leads {topic}")
 
 
-def measure(driver: KafkaDriver, kind: str, size: int, seconds: float) -> list[float]:
-    """One figure for each of COLUMNS."""
+def measure(driver: KafkaDriver, kind: str, size: int, seconds: float, flags: list) -> list[float]:
+    """One figure for each of COLUMNS. The flags are those of the load beside the crowd."""
     room = memoryview(bytearray(2 << 20))
-    make = Newcomer if kind == "metadata" else Consumer
+    make = {"metadata": Newcomer, "gathering": Gatherer}.get(kind, Consumer)
+    is_at_tail = kind in ("tail", "gathering")
     leader, end = find_end(driver, kind, room)
     with concurrent.futures.ThreadPoolExecutor() as threads, contextlib.ExitStack() as stack:
         ready = stack.enter_context(selectors.DefaultSelector())
         got = {stack.enter_context(contextlib.closing(make(leader, kind, number))): 0 for number in range(size)}
-        beside = threads.submit(run, [driver.binary, "--json", "bench", "end-to-end", "--topic", kind, "--rate", 100,
+        beside = threads.submit(run, [driver.binary, "--json", "bench", "end-to-end", "--topic", kind, *flags,
                                       "--linger-ms", 0, "--warm-up", WARM_UP_S, "--seconds", seconds, *driver.way,
                                       *driver.measured], seconds + PATIENCE_S)
         for number, consumer in enumerate(got):
-            consumer.offset = end if kind == "tail" else end * number // size
+            consumer.offset = end if is_at_tail else end * number // size
             ready.register(consumer.stream, selectors.EVENT_READ, consumer)
             consumer.ask()
         empty, retries, counted_from = 0, 0, time.monotonic() + WARM_UP_S
@@ -155,33 +166,35 @@ def measure(driver: KafkaDriver, kind: str, size: int, seconds: float) -> list[f
                 if 0 <= time.monotonic() - counted_from < seconds:
                     got[consumer] += taken
                     empty += taken == 0
-                if kind != "tail" and consumer.offset >= end:
+                if not is_at_tail and consumer.offset >= end:
                     consumer.offset = 0
                 consumer.ask()
     said = last_line(beside.result())
     return [sum(got.values()) / seconds / 1e6, 100 * list(got.values()).count(0) / size, empty / seconds, retries,
-            *(said[what][which] / 1e3 for what in ("acknowledged", "read") for which in ("p50_us", "p99_us"))]
+            *(said[what][which] / 1e3 for what in ("acknowledged", "read") for which in ("p50_us", "p99_us")),
+            said["server_cpu_seconds_per_million"] / 1e3]
 
 
-def prepare(driver: KafkaDriver, kind: str) -> None:
+def prepare(driver: KafkaDriver, kind: str, flags: list) -> None:
     load = Load(1_024, partitions=1, producers=1, warm_up=0, seconds=0)
     driver.prepare(kind, load)
     run([driver.binary, "bench", "produce", "--topic", kind, "--warm-up", 0, *FILLS[kind].split(), *driver.way], PATIENCE_S)
     if kind == "metadata":
         driver.prepare(WIDE, dataclasses.replace(load, partitions=WIDE_PARTITIONS))
-    until_compiled(driver.site.servers.pids, lambda: measure(driver, kind, WARM_UP_CROWD, WARM_UP_S), say)
+    until_compiled(driver.site.servers.pids, lambda: measure(driver, kind, WARM_UP_CROWD, WARM_UP_S, flags), say)
 
 
 def take_turns(drivers: dict[str, KafkaDriver], options: argparse.Namespace) -> dict[tuple, list]:
     runs: dict[tuple, list] = {}
+    flags = ["--rate", options.rate, "--record-bytes", options.record_bytes]
     for kind in filter(dict(options.crowds).get, FILLS):
         for driver in drivers.values():
-            prepare(driver, kind)
+            prepare(driver, kind, flags)
         sizes = [size for of, size in options.crowds if of == kind]
         for turn in range(options.runs):
             say(f"{', '.join(drivers)}: {kind}, turn {turn + 1} of {options.runs}")
             for size, name in itertools.product(sizes, order(list(drivers), turn)):
-                runs.setdefault((kind, size, name), []).append(measure(drivers[name], kind, size, options.seconds))
+                runs.setdefault((kind, size, name), []).append(measure(drivers[name], kind, size, options.seconds, flags))
     return runs
 
 
@@ -214,12 +227,14 @@ def main() -> None:
     parser.add_argument("--kafka", action="store_true", help="Apache Kafka too, which does not sync")
     parser.add_argument("--crowds", nargs="+", type=crowd, default=list(map(crowd, CROWDS.split())), metavar="KIND:CLIENTS",
                         help=f"[{CROWDS}]")
+    parser.add_argument("--rate", type=int, default=100, help="records a second beside the crowd [100]")
+    parser.add_argument("--record-bytes", type=int, default=1_024, help="of each of those [1024]")
     parser.add_argument("--seconds", type=float, default=4, help="how long each is counted [4]")
     parser.add_argument("--runs", type=int, default=5, help="of each [5]")
     parser.add_argument("--dir", type=pathlib.Path, default=".", help="on the disk to use; takes 2 GB a build")
     parser.add_argument("--cache", type=pathlib.Path, default=HERE / "../../target/peers", help="for Kafka's jars")
     options = parser.parse_args()
-    if min(options.runs, options.seconds) <= 0 or not options.dir.is_dir():
+    if min(options.runs, options.seconds, options.rate, options.record_bytes) <= 0 or not options.dir.is_dir():
         parser.error("all numbers are above 0, and --dir is a folder")
     allow_many_sockets()
     with said_in_a_line():

@@ -68,18 +68,8 @@ impl Seen {
         served
     }
 
-    /// As a consumer does it: from a place near the offset, entry by entry.
     fn read_offset(&mut self, offset: Offset) -> Result<Entry, ReadError> {
-        let mut next = self.node.store.index_of_offset(GROUP, offset)?;
-        loop {
-            let entries = self.node.read(GROUP, next.0, 20_000)?;
-            for entry in entries {
-                if entry.end_offset() > offset {
-                    return Ok(entry);
-                }
-                next = entry.id.index.next();
-            }
-        }
+        Ok(self.node.fetch(GROUP, offset, 20_000)?.remove(0))
     }
 }
 

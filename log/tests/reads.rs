@@ -11,7 +11,7 @@ use highwater_log::storage::{
 use highwater_log::{
     Entry, Event, GroupConfig, GroupId, LogIndex, Read, ReadError, Snapshot, StoreConfig, Ticket,
 };
-use highwater_record::Buffer;
+use highwater_record::{Buffer, Offset};
 
 /// So large that a read of it takes two steps.
 const LARGE: usize = 8_500_000;
@@ -447,7 +447,7 @@ fn behind_a_slow_write() -> Node<Slow> {
     for ticket in [101, 102] {
         let read = node
             .store
-            .read_in_turn(GROUP, LogIndex(1), 4 * MIB, Ticket(ticket));
+            .read_in_turn(GROUP, Offset::ZERO, 4 * MIB, Ticket(ticket));
         assert!(matches!(read, Ok(Read::Pending)));
     }
     node.settle();

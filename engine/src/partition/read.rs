@@ -76,8 +76,6 @@ pub(super) struct Gather {
     /// Offsets that the spans hold.
     records: u64,
     next_offset: Offset,
-    /// The entry to read on from.
-    from: log::LogIndex,
     attempt: u8,
     /// Memory for what the disk is to deliver, set aside as long as nobody has taken it.
     promised: Option<Charge>,
@@ -85,8 +83,8 @@ pub(super) struct Gather {
 
 /// Where a fetch begins.
 enum Start {
-    /// At this entry.
-    At(log::LogIndex),
+    /// At a batch that is there.
+    Within,
     /// There is nothing to read yet, or nothing that would fit.
     Nothing,
     /// Beyond the log's end, if this replica really leads.
@@ -96,8 +94,8 @@ enum Start {
 /// Fetching.
 impl Partition {
     pub(super) fn fetch<S: Storage>(&mut self, env: &mut Env<'_, S>, origin: Origin, fetch: Fetch) {
-        match self.fetch_start(env, &fetch) {
-            Ok(Start::At(from)) => self.gather(
+        match self.fetch_start(&fetch) {
+            Ok(Start::Within) => self.gather(
                 env,
                 Gather {
                     origin,
@@ -106,7 +104,6 @@ impl Partition {
                     bytes: 0,
                     records: 0,
                     next_offset: fetch.offset,
-                    from,
                     attempt: 1,
                     promised: None,
                 },
@@ -120,7 +117,7 @@ impl Partition {
         }
     }
 
-    fn fetch_start<S: Storage>(&self, env: &Env<'_, S>, fetch: &Fetch) -> Result<Start, OpError> {
+    fn fetch_start(&self, fetch: &Fetch) -> Result<Start, OpError> {
         if fetch.from == ReadFrom::Leader && !self.is_leader() {
             return Err(self.not_leader());
         }
@@ -139,10 +136,7 @@ impl Partition {
         if !fetch.must_progress && fetch.max_bytes < self.batch_bytes_min(fetch.offset) {
             return Ok(Start::Nothing);
         }
-        let index = env.store.index_of_offset(self.group, fetch.offset);
-        index
-            .map(Start::At)
-            .map_err(|error| self.read_failed(error))
+        Ok(Start::Within)
     }
 
     /// How large the batch at an offset is at least, as far as is known without reading it.
@@ -198,7 +192,7 @@ impl Partition {
             let room = room.clamp(1, left.min(FETCH_STEP_BYTES_MAX));
             match env
                 .store
-                .read_in_turn(self.group, gather.from, room, ticket)
+                .read_in_turn(self.group, gather.next_offset, room, ticket)
             {
                 Ok(Read::Ready(entries)) => {
                     if self.gathered(env.pool.budget(), &mut gather, entries) {
@@ -233,18 +227,14 @@ impl Partition {
     }
 
     fn take_batches(&mut self, gather: &mut Gather, entries: Vec<Entry>) -> bool {
-        let commit = positions::index_to_log(self.raft.commit_index());
         let high_watermark = self.visible_end();
         let Gather { fetch, .. } = *gather;
         let mut last = 0;
         for entry in entries {
-            if (entry.id.index > commit && !mutant!(VisibleBeforeCommit))
-                || entry.end_offset() > high_watermark
-            {
+            if entry.end_offset() > high_watermark {
                 return true;
             }
-            gather.from = entry.id.index.next();
-            if entry.kind != EntryKind::Data || entry.end_offset() <= fetch.offset {
+            if entry.kind != EntryKind::Data {
                 continue;
             }
             let must_have = gather.spans.is_empty() && fetch.must_progress;
@@ -259,9 +249,7 @@ impl Partition {
             gather.spans.push(entry.body);
         }
         // What comes next is likely as large as the last, and then it would be read for nothing.
-        let full = gather.bytes + last.max(1) > fetch.max_bytes;
-        let must_go_on = gather.spans.is_empty() && fetch.must_progress;
-        (full && !must_go_on) || gather.from > commit
+        gather.bytes + last.max(1) > fetch.max_bytes || gather.next_offset >= high_watermark
     }
 
     fn fetch_done(&self, effects: &mut Effects, gather: Gather) {

@@ -1,4 +1,4 @@
-//! Lookups by timestamp, by epoch and by index.
+//! Lookups by offset, by timestamp, by epoch and by index.
 
 use highwater_record::Offset;
 
@@ -13,6 +13,49 @@ use crate::scan::timestamp_of;
 use crate::storage::Storage;
 
 impl<S: Storage> Store<S> {
+    /// An entry at or before the one that holds an offset: near it for old entries, exact for
+    /// those in memory. Reading on from there and skipping what ends at or before the offset
+    /// finds it.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError::BelowStart`] and [`ReadError::BeyondEnd`] if the log does not hold it,
+    /// [`ReadError::Quarantined`] if it lies in a hole between two files.
+    pub fn index_of_offset(&self, group: GroupId, offset: Offset) -> Result<LogIndex, ReadError> {
+        let state = self.readable(group)?;
+        if offset < state.start.offset {
+            return Err(ReadError::BelowStart {
+                start: state.start.first(),
+                offset: state.start.offset,
+            });
+        }
+        if offset >= state.end.offset {
+            return Err(ReadError::BeyondEnd {
+                last: state.end.before.index,
+                offset: state.end.offset,
+            });
+        }
+        if let Some(index) = state.cache.index_of(offset) {
+            return Ok(index);
+        }
+        let at = state
+            .segments
+            .partition_point(|segment| segment.end.offset <= offset);
+        let segment = state
+            .segments
+            .get(at)
+            .expect("a file holds what is not in memory");
+        if offset < segment.start.offset {
+            // It was at the end of the file below, or in a file that is gone. What follows it
+            // is not what was asked for.
+            let below = at.checked_sub(1).map(|below| state.segments[below].end);
+            let first = below.unwrap_or(state.start).first();
+            return Err(ReadError::Quarantined { first });
+        }
+        let point = segment.points.for_offset(offset);
+        Ok(point.map_or(segment.start.first(), |point| point.index))
+    }
+
     /// The first batch from the log start on whose largest timestamp is at or above `timestamp`; nothing if all are
     /// older.
     ///

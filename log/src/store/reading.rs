@@ -22,7 +22,7 @@ use crate::group::segment::{Segment, SegmentState};
 use crate::ids::{GroupId, LogIndex, Sequence, Ticket};
 use crate::paths;
 use crate::storage::{FileId, LARGE_FILE_BYTES, Mapping, Op, Output, Storage, StorageError};
-use walk::{Walk, Walked};
+use walk::{Walk, Walked, Wanted};
 
 /// The least that is read from a disk at a time, in bytes, unless frames are known to end sooner.
 const READ_BYTES_MIN: usize = 64 << 10;
@@ -66,8 +66,7 @@ enum Begin {
 /// What a read looks for.
 #[derive(Debug, Clone, Copy)]
 enum Goal {
-    /// Entries from an index on.
-    Entries { from: LogIndex, max_bytes: usize },
+    Entries(Wanted),
     /// The first entry at or above a timestamp.
     Timestamp(i64),
 }
@@ -104,11 +103,16 @@ impl<S: Storage> Store<S> {
         max_bytes: usize,
         ticket: Ticket,
     ) -> Result<Read, ReadError> {
-        self.read_entries(group, from, max_bytes, ticket, Begin::AtOnce)
+        let wanted = Wanted {
+            from,
+            offset: None,
+            max_bytes,
+        };
+        self.read_entries(group, wanted, ticket, Begin::AtOnce)
     }
 
-    /// As [`read`](Store::read), for those whom no write waits for. While writes queue, what lies in files
-    /// comes in smaller pieces and later, down to
+    /// As [`read`](Store::read), from the entry that holds an offset, and for those whom no write waits for.
+    /// While writes queue, what lies in files comes in smaller pieces and later, down to
     /// [`replay_bytes_per_second`](crate::StoreConfig::replay_bytes_per_second): time has to pass, as
     /// [`next_deadline`](Store::next_deadline) says.
     ///
@@ -118,18 +122,22 @@ impl<S: Storage> Store<S> {
     pub fn read_in_turn(
         &mut self,
         group: GroupId,
-        from: LogIndex,
+        offset: Offset,
         max_bytes: usize,
         ticket: Ticket,
     ) -> Result<Read, ReadError> {
-        self.read_entries(group, from, max_bytes, ticket, Begin::InTurn)
+        let wanted = Wanted {
+            from: self.index_of_offset(group, offset)?,
+            offset: Some(offset),
+            max_bytes,
+        };
+        self.read_entries(group, wanted, ticket, Begin::InTurn)
     }
 
     fn read_entries(
         &mut self,
         group: GroupId,
-        from: LogIndex,
-        max_bytes: usize,
+        mut wanted: Wanted,
         ticket: Ticket,
         begin: Begin,
     ) -> Result<Read, ReadError> {
@@ -138,10 +146,11 @@ impl<S: Storage> Store<S> {
         }
         let state = self.groups.get_mut(&group).filter(|it| !it.dropping);
         let state = state.ok_or(ReadError::UnknownGroup(group))?;
+        let from = wanted.from;
         check_range(state, from)?;
         state.read_at = Some(self.now);
         self.expiring.watch(state, self.now);
-        if let Some(entries) = state.cache.read(from, max_bytes) {
+        if let Some(entries) = state.cache.read(from, wanted.max_bytes) {
             let bytes: usize = entries.iter().map(|entry| entry.body.len()).sum();
             self.counters.cache_hits += 1;
             self.counters.cache_bytes += u64_of(bytes);
@@ -155,12 +164,10 @@ impl<S: Storage> Store<S> {
             });
         };
         let waits = matches!(begin, Begin::InTurn) && !self.read_spacing().is_zero();
-        let max_bytes = if waits {
-            max_bytes.min(PIECE_BYTES)
-        } else {
-            max_bytes
-        };
-        let goal = Goal::Entries { from, max_bytes };
+        if waits {
+            wanted.max_bytes = wanted.max_bytes.min(PIECE_BYTES);
+        }
+        let goal = Goal::Entries(wanted);
         let position = segment.points.for_index(from).map(|point| point.position);
         let job = new_job(state, segment, ticket, goal, begin, position);
         self.counters.cache_misses += 1;
@@ -390,7 +397,7 @@ impl<S: Storage> Store<S> {
             bad_at: job.bad_at,
         };
         let parsed = match job.goal {
-            Goal::Entries { from, max_bytes } => walk.entries(from, max_bytes),
+            Goal::Entries(ref mut wanted) => walk.entries(wanted),
             Goal::Timestamp(timestamp) => walk.timestamp(timestamp, state.log_start_offset),
         };
         let position = walk.position;
@@ -427,6 +434,10 @@ impl<S: Storage> Store<S> {
     /// A frame that was good once does not verify: reported by name and offset, quarantined,
     /// never served.
     fn damaged(&mut self, job: &ReadJob, index: LogIndex, position: u64) -> Parsed {
+        // It lay on the way to an offset, and will for each who asks again.
+        if let Some(first) = self.groups[&job.group].hole_at(index) {
+            return Parsed::Done(Err(ReadError::Quarantined { first }));
+        }
         self.alarm(Alarm {
             group: Some(job.group),
             path: paths::segment(job.group, job.sequence),
@@ -488,15 +499,15 @@ impl<S: Storage> Store<S> {
         self.let_go(job);
         let (group, ticket) = (job.group, job.ticket);
         let event = match (job.goal, found) {
-            (Goal::Entries { .. }, Ok(Found::Entries(entries))) => Event::ReadDone {
+            (Goal::Entries(_), Ok(Found::Entries(entries))) => Event::ReadDone {
                 group,
                 ticket,
                 result: Ok(entries),
             },
-            (Goal::Entries { .. }, Ok(Found::Timestamp(_))) => {
+            (Goal::Entries(_), Ok(Found::Timestamp(_))) => {
                 unreachable!("entries were read, not searched")
             }
-            (Goal::Entries { .. }, Err(error)) => Event::ReadDone {
+            (Goal::Entries(_), Err(error)) => Event::ReadDone {
                 group,
                 ticket,
                 result: Err(error),
@@ -618,7 +629,7 @@ fn new_job(
 ) -> ReadJob {
     let position = position.unwrap_or(segment.first_frame);
     let len = match goal {
-        Goal::Entries { from, max_bytes } => first_len(segment, position, from, max_bytes),
+        Goal::Entries(wanted) => first_len(segment, position, wanted),
         Goal::Timestamp(_) => READ_BYTES_MIN,
     };
     ReadJob {
@@ -639,7 +650,13 @@ fn new_job(
 
 /// How much to read at `position` for about `max_bytes` of entries: no part of a frame, which would be
 /// read again, and nothing behind the last. A guess: where it is too little, the read goes on.
-fn first_len(segment: &Segment, position: u64, from: LogIndex, max_bytes: usize) -> usize {
+fn first_len(
+    segment: &Segment,
+    position: u64,
+    Wanted {
+        from, max_bytes, ..
+    }: Wanted,
+) -> usize {
     let wanted = u64_of(max_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
     let near = position.saturating_add(wanted).min(segment.written_end);
     let end = match segment
@@ -675,7 +692,7 @@ fn window_end(job: &ReadJob, len: usize) -> usize {
 
 fn walk_index(job: &ReadJob) -> LogIndex {
     match job.goal {
-        Goal::Entries { from, .. } => from,
+        Goal::Entries(wanted) => wanted.from,
         Goal::Timestamp(_) => LogIndex::ZERO,
     }
 }
@@ -709,50 +726,4 @@ fn to_usize(offset: u64) -> usize {
 
 fn u64_of(len: usize) -> u64 {
     u64::try_from(len).expect("a length in memory fits into 64 bits")
-}
-
-/// The offset that a lookup by offset starts from.
-impl<S: Storage> Store<S> {
-    /// An entry at or before the one that holds an offset: near it for old entries, exact for
-    /// those in memory. Reading on from there and skipping what ends at or before the offset
-    /// finds it.
-    ///
-    /// # Errors
-    ///
-    /// [`ReadError::BelowStart`] and [`ReadError::BeyondEnd`] if the log does not hold it,
-    /// [`ReadError::Quarantined`] if it lies in a hole between two files.
-    pub fn index_of_offset(&self, group: GroupId, offset: Offset) -> Result<LogIndex, ReadError> {
-        let state = self.readable(group)?;
-        if offset < state.start.offset {
-            return Err(ReadError::BelowStart {
-                start: state.start.first(),
-                offset: state.start.offset,
-            });
-        }
-        if offset >= state.end.offset {
-            return Err(ReadError::BeyondEnd {
-                last: state.end.before.index,
-                offset: state.end.offset,
-            });
-        }
-        if let Some(index) = state.cache.index_of(offset) {
-            return Ok(index);
-        }
-        let at = state
-            .segments
-            .partition_point(|segment| segment.end.offset <= offset);
-        let segment = state
-            .segments
-            .get(at)
-            .expect("a file holds what is not in memory");
-        if offset < segment.start.offset {
-            // It was at the end of the file below, or in a file that is gone. What follows it
-            // is not what was asked for.
-            let below = at.checked_sub(1).map(|below| state.segments[below].end);
-            let first = below.unwrap_or(state.start).first();
-            return Err(ReadError::Quarantined { first });
-        }
-        let point = segment.points.for_offset(offset);
-        Ok(point.map_or(segment.start.first(), |point| point.index))
-    }
 }

@@ -281,12 +281,24 @@ impl<S: Storage> Node<S> {
         self.finish(read, ticket)
     }
 
-    /// Reads one entry as a consumer does. Writes must not queue: no time passes.
+    /// Reads one entry as a consumer does.
     pub(crate) fn consume(&mut self, group: GroupId, index: u64) -> Entry {
+        self.fetch(group, Offset((index - 1) * 10), 1)
+            .unwrap()
+            .remove(0)
+    }
+
+    /// Reads in turn. Writes must not queue: no time passes.
+    pub(crate) fn fetch(
+        &mut self,
+        group: GroupId,
+        offset: Offset,
+        max_bytes: usize,
+    ) -> Result<Vec<Entry>, ReadError> {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
-        let read = self.store.read_in_turn(group, LogIndex(index), 1, ticket);
-        self.finish(read.unwrap(), ticket).unwrap().remove(0)
+        let read = self.store.read_in_turn(group, offset, max_bytes, ticket)?;
+        self.finish(read, ticket)
     }
 
     fn finish(&mut self, read: Read, ticket: Ticket) -> Result<Vec<Entry>, ReadError> {

@@ -3,6 +3,7 @@
 
 mod begins;
 mod directories;
+mod fetches;
 mod scrub;
 mod unsupplied;
 mod whole_files;

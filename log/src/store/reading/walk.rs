@@ -22,6 +22,16 @@ pub(super) struct Walk<'a> {
     pub(super) bad_at: Option<u64>,
 }
 
+/// Which entries a read is for.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wanted {
+    /// The next one, as far as the walk has come.
+    pub(super) from: LogIndex,
+    /// Those before the one that holds it are passed, by their headers alone.
+    pub(super) offset: Option<Offset>,
+    pub(super) max_bytes: usize,
+}
+
 pub(super) enum Walked {
     Entries(Vec<Entry>),
     Timestamp(Option<TimestampOffset>),
@@ -32,31 +42,33 @@ pub(super) enum Walked {
 }
 
 impl Walk<'_> {
-    pub(super) fn entries(&mut self, from: LogIndex, max_bytes: usize) -> Walked {
+    pub(super) fn entries(&mut self, wanted: &mut Wanted) -> Walked {
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0usize;
-        let mut next = from;
         loop {
-            let step = self.step(next, next > from);
-            match step {
+            match self.step(wanted, !entries.is_empty()) {
                 Step::Skip(len) => self.position += len,
+                Step::Pass(len) => {
+                    wanted.from = wanted.from.next();
+                    self.position += len;
+                }
                 Step::Entry(entry, len) => {
                     bytes = bytes.saturating_add(entry.body.len());
-                    if !entries.is_empty() && bytes > max_bytes {
+                    if !entries.is_empty() && bytes > wanted.max_bytes {
                         return Walked::Entries(entries);
                     }
-                    next = entry.id.index.next();
+                    wanted.from = entry.id.index.next();
                     let is_last = entry.id.index >= self.last;
-                    entries.push(*entry);
+                    entries.push(entry);
                     self.position += len;
-                    if is_last || bytes >= max_bytes {
+                    if is_last || bytes >= wanted.max_bytes {
                         return Walked::Entries(entries);
                     }
                 }
                 // What was found is given; the rest is met by the next read.
                 _ if !entries.is_empty() => return Walked::Entries(entries),
                 Step::Short(len) => return Walked::Needs(len),
-                Step::Bad => return Walked::Bad(next),
+                Step::Bad => return Walked::Bad(wanted.from),
             }
         }
     }
@@ -97,8 +109,9 @@ impl Walk<'_> {
         }
     }
 
-    /// The frame at the position: skipped if it is below `next`, else it must be that entry.
-    fn step(&mut self, next: LogIndex, must_follow: bool) -> Step {
+    /// The frame at the position: skipped if it is below the next one wanted, else it must be that entry.
+    fn step(&mut self, wanted: &Wanted, must_follow: bool) -> Step {
+        let next = wanted.from;
         let header = match self.header() {
             None => return Step::Short(HEADER_LEN),
             Some(None) if must_follow => return Step::Bad,
@@ -116,6 +129,10 @@ impl Walk<'_> {
         if header.index != next || header.index > self.last {
             return Step::Bad;
         }
+        let end = header.base_offset.advance(header.offset_span.into());
+        if wanted.offset.is_some_and(|offset| end <= offset) {
+            return Step::Pass(len);
+        }
         let Some(bytes) = self.behind_header(&header) else {
             return Step::Short(header.frame_len());
         };
@@ -123,7 +140,7 @@ impl Walk<'_> {
             return Step::Bad;
         }
         Step::Entry(
-            Box::new(Entry {
+            Entry {
                 id: header.id(),
                 kind,
                 base_offset: header.base_offset,
@@ -132,7 +149,7 @@ impl Walk<'_> {
                 chain: header.chain,
                 body_crc: header.body_crc,
                 body: bytes.slice(header.body_range()),
-            }),
+            },
             len,
         )
     }
@@ -173,7 +190,9 @@ impl Walk<'_> {
 
 enum Step {
     Skip(u64),
-    Entry(Box<Entry>, u64),
+    /// The next entry, and not wanted.
+    Pass(u64),
+    Entry(Entry, u64),
     Short(usize),
     Bad,
 }

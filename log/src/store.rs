@@ -2,6 +2,7 @@
 
 mod again;
 mod append;
+mod bookmarks;
 mod expiry;
 mod files;
 mod growth;
@@ -39,6 +40,7 @@ use crate::prepare::{FileSource, Rate};
 use crate::recovery::build::RecoveredGroup;
 use crate::recovery::driver::Owner;
 use crate::storage::{Completion, FileId, Op, Output, Storage, StorageError, Token};
+use bookmarks::Bookmarks;
 use expiry::Expiring;
 use pace::{Spaced, WriteTimes};
 use readers::Readers;
@@ -98,6 +100,7 @@ pub struct Store<S> {
     spaced: Spaced<ReadJob>,
     /// Which files are being read: they are closed when the last read of them has ended.
     readers: Readers,
+    bookmarks: Bookmarks,
     seals: BTreeMap<GroupId, SealJob>,
     /// The file that is being repaired: one at a time.
     repair: Option<RepairJob>,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_record::BufferPool;
 use rustc_hash::FxHashMap;
 
+use super::bookmarks::Bookmarks;
 use super::expiry::Expiring;
 use super::pace::{Spaced, WriteTimes};
 use super::readers::Readers;
@@ -128,6 +129,7 @@ impl<S: Storage> Store<S> {
             next_job: 0,
             spaced: Spaced::new(),
             readers: Readers::default(),
+            bookmarks: Bookmarks::default(),
             seals: BTreeMap::new(),
             repair: None,
             damaged,

@@ -45,8 +45,12 @@ pub(super) struct ReadJob {
     salt: u64,
     /// How often the group had been cut when the read began.
     cuts: u64,
+    /// Where the file's index says to begin.
+    point: u64,
     /// Where the next frame starts.
     position: u64,
+    /// Whether only a [bookmark](super::bookmarks) says so.
+    is_guess: bool,
     /// Where a header was passed that does not hold.
     bad_at: Option<u64>,
     /// How much to read from there.
@@ -169,7 +173,14 @@ impl<S: Storage> Store<S> {
         }
         let goal = Goal::Entries(wanted);
         let position = segment.points.for_index(from).map(|point| point.position);
-        let job = new_job(state, segment, ticket, goal, begin, position);
+        let mut job = new_job(state, segment, ticket, goal, begin, position);
+        if let Some(offset) = wanted.offset
+            && let Some(position) = self.bookmarks.get((group, segment.sequence, offset))
+            && (job.point + 1..segment.written_end).contains(&position)
+        {
+            (job.position, job.is_guess) = (position, true);
+            job.len = first_len(segment, position, wanted);
+        }
         self.counters.cache_misses += 1;
         if waits {
             self.counters.spaced_reads += 1;
@@ -259,7 +270,7 @@ impl<S: Storage> Store<S> {
             map_sealed && segment.state == SegmentState::Sealed && !job.passes_through(segment);
         // That a follower has needed a file once does not say that anybody will again.
         if matches!(job.begin, Begin::InTurn) {
-            segment.furthest_read = segment.furthest_read.max(job.position);
+            segment.furthest_read = segment.furthest_read.max(job.point);
         }
         let (mapping, file) = (segment.mapping.clone(), segment.file);
         // Whoever seals it later writes by the same id.
@@ -397,7 +408,13 @@ impl<S: Storage> Store<S> {
             bad_at: job.bad_at,
         };
         let parsed = match job.goal {
-            Goal::Entries(ref mut wanted) => walk.entries(wanted),
+            Goal::Entries(ref mut wanted) => {
+                if std::mem::take(&mut job.is_guess) && !walk.resume(wanted) {
+                    job.position = job.point;
+                    return Parsed::More;
+                }
+                walk.entries(wanted)
+            }
             Goal::Timestamp(timestamp) => walk.timestamp(timestamp, state.log_start_offset),
         };
         let position = walk.position;
@@ -406,9 +423,13 @@ impl<S: Storage> Store<S> {
         match parsed {
             Walked::Entries(entries) => {
                 self.count_read(job, &entries);
+                self.set_bookmark(job, entries.last().map(Entry::end_offset), position);
                 Parsed::Done(Ok(Found::Entries(entries)))
             }
-            Walked::Timestamp(found) => Parsed::Done(Ok(Found::Timestamp(found))),
+            Walked::Timestamp(found) => {
+                self.set_bookmark(job, found.map(|it| it.offset), position);
+                Parsed::Done(Ok(Found::Timestamp(found)))
+            }
             Walked::Needs(len) => {
                 let grown = position > job.position || len > job.len;
                 job.position = position;
@@ -420,6 +441,13 @@ impl<S: Storage> Store<S> {
                 }
             }
             Walked::Bad(index) => self.damaged(job, index, bad_at),
+        }
+    }
+
+    fn set_bookmark(&mut self, job: &ReadJob, offset: Option<Offset>, position: u64) {
+        if let Some(offset) = offset {
+            self.bookmarks
+                .set((job.group, job.sequence, offset), position);
         }
     }
 
@@ -640,7 +668,9 @@ fn new_job(
         sequence: segment.sequence,
         salt: segment.salt,
         cuts: state.cuts,
+        point: position,
         position,
+        is_guess: false,
         bad_at: None,
         len,
         file: None,
@@ -676,9 +706,9 @@ impl ReadJob {
     /// left to whoever shows that it is wanted again, by beginning further back: the first one repeats its
     /// last read whenever an answer had no room for that.
     fn passes_through(&self, segment: &Segment) -> bool {
-        let is_repeated = self.position == segment.furthest_read && segment.mapping.is_none();
+        let is_repeated = self.point == segment.furthest_read && segment.mapping.is_none();
         segment.written_end >= LARGE_FILE_BYTES
-            && (self.position > segment.furthest_read || is_repeated)
+            && (self.point > segment.furthest_read || is_repeated)
     }
 
     fn opens_for_writing(&self) -> bool {

@@ -1,5 +1,7 @@
 //! A consumer's way to its place in a file. Rot shows which frames it looks at.
 
+use highwater_log::Ticket;
+
 use super::*;
 
 /// A running node with a copy of a disk, and no entry in memory.
@@ -25,4 +27,42 @@ fn a_bad_header_on_the_way_is_one_alarm_however_often_it_is_met() {
         assert!(node.fetch(GROUP, Offset(95), 1).is_err());
     }
     assert_eq!(node.store.counters().alarms, 1);
+}
+
+#[test]
+fn a_fetch_goes_on_where_a_fetch_or_a_search_has_stopped() {
+    let (mut node, disk) = running(&one_file());
+    node.consume(GROUP, 9);
+    node.store
+        .offset_for_timestamp(GROUP, 15_000, Ticket(0))
+        .unwrap();
+    node.settle();
+    rot(&disk, 3, Rot::Header);
+    for index in [10, 15, 11, 16] {
+        assert_eq!(node.consume(GROUP, index).id.index.0, index);
+    }
+}
+
+#[test]
+fn a_bookmark_of_other_bytes_is_not_believed() {
+    // It lies amid a frame then, at an earlier one, and at a later one.
+    for (before, after) in [(128, 104), (128, 320), (320, 128)] {
+        let disk = MemoryDisk::new();
+        format(&disk);
+        let config = StoreConfig {
+            tail_cache_bytes: 0,
+            ..crate::common::config()
+        };
+        let (mut node, _) = open_with(MemoryStorage::new(&disk), config).unwrap();
+        for (bytes, index) in [(before, 4), (after, 5)] {
+            node.create(GROUP);
+            for _ in 0..20 {
+                node.append_sized(GROUP, 1, bytes);
+            }
+            node.settle();
+            assert_eq!(node.consume(GROUP, index).id.index.0, index);
+            node.store.drop_group(GROUP).unwrap();
+            node.idle();
+        }
+    }
 }

@@ -42,6 +42,15 @@ pub(super) enum Walked {
 }
 
 impl Walk<'_> {
+    /// Goes on with the entry at the position, if there is one and it begins with the offset that is wanted.
+    pub(super) fn resume(&self, wanted: &mut Wanted) -> bool {
+        let header = self.header().flatten();
+        let header =
+            header.filter(|it| it.kind.entry().is_some() && Some(it.base_offset) == wanted.offset);
+        wanted.from = header.map_or(wanted.from, |it| it.index);
+        header.is_some()
+    }
+
     pub(super) fn entries(&mut self, wanted: &mut Wanted) -> Walked {
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0usize;

@@ -19,6 +19,9 @@ pub(crate) struct Points {
     interval: u64,
     points: Vec<Point>,
     largest_timestamp: i64,
+    /// The same without control entries, for the points. A search is for batches, and among those of long ago one
+    /// entry with the leader's time would make all points behind it alike.
+    largest_of_batches: i64,
     largest_append_time: u32,
     /// The first data entry with the largest timestamp, if it is known.
     largest: Option<TimestampOffset>,
@@ -32,6 +35,7 @@ impl Points {
             interval: (size / max).max(INTERVAL_MIN),
             points: Vec::new(),
             largest_timestamp: -1,
+            largest_of_batches: -1,
             largest_append_time: 0,
             largest: None,
         }
@@ -43,6 +47,7 @@ impl Points {
             interval: u64::MAX,
             points,
             largest_timestamp: timestamp,
+            largest_of_batches: timestamp,
             largest_append_time: append_time,
             largest: None,
         }
@@ -62,6 +67,9 @@ impl Points {
                 timestamp,
             });
         }
+        if is_data {
+            self.largest_of_batches = self.largest_of_batches.max(timestamp);
+        }
         self.largest_timestamp = self.largest_timestamp.max(timestamp);
         self.largest_append_time = self.largest_append_time.max(header.append_time);
         let due = self.points.last().is_none_or(|last| {
@@ -72,7 +80,7 @@ impl Points {
                 index: header.index,
                 offset: header.base_offset,
                 position,
-                timestamp: self.largest_timestamp,
+                timestamp: self.largest_of_batches,
             });
         }
     }
@@ -100,11 +108,12 @@ impl Points {
             return;
         };
         self.largest_timestamp = self.largest_timestamp.max(filled.largest_timestamp);
+        self.largest_of_batches = self.largest_of_batches.max(filled.largest_of_batches);
         self.largest_append_time = self.largest_append_time.max(filled.largest_append_time);
         let both = self.largest.into_iter().chain(filled.largest);
         self.largest = both.max_by_key(|it| (it.timestamp, std::cmp::Reverse(it.index)));
         for point in self.points.iter_mut().filter(|it| it.index >= first.index) {
-            point.timestamp = point.timestamp.max(filled.largest_timestamp);
+            point.timestamp = point.timestamp.max(filled.largest_of_batches);
         }
     }
 
@@ -226,6 +235,25 @@ mod tests {
         assert_eq!(index(points.for_timestamp(500)), Some(3));
         assert_eq!(index(points.for_timestamp(501)), Some(5));
         assert_eq!(index(points.for_timestamp(i64::MIN)), Some(1));
+    }
+
+    #[test]
+    fn a_control_entry_of_today_does_not_hide_the_times_of_old_batches() {
+        let mut points = Points::new(0);
+        let control = FrameHeader {
+            kind: FrameKind::Control,
+            ..header(1)
+        };
+        points.push(&control, 0, 1_000_000);
+        for index in 2..=10 {
+            points.push(&header(index), index * 4_096, i64::try_from(index).unwrap());
+        }
+        assert_eq!(points.for_timestamp(8).unwrap().index, LogIndex(7));
+        assert_eq!(
+            points.largest_timestamp(),
+            1_000_000,
+            "retention goes by it"
+        );
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub struct Point {
     pub offset: Offset,
     /// Where its frame starts in the file, in bytes.
     pub position: u64,
-    /// The largest timestamp in this file up to and with this entry, in milliseconds.
+    /// No batch in this file up to and with this entry has a larger timestamp, in milliseconds.
     pub timestamp: i64,
 }
 

@@ -541,8 +541,8 @@ impl<S: Storage> Store<S> {
                 result: Err(error),
             },
             (Goal::Timestamp(timestamp), Ok(Found::Timestamp(None))) => {
-                // Not in this file, though its largest timestamp promised it: what had it was
-                // cut. Later files may have one.
+                // Not in this file, though its largest timestamp promised it: what had it was cut,
+                // or is no batch. Later files may have one.
                 return self.search_behind(group, job.sequence, timestamp, ticket);
             }
             (Goal::Timestamp(_), found) => Event::TimestampDone {

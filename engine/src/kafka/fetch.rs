@@ -3,8 +3,8 @@
 //! Partitions are read in waves, so that what is read and not yet sent stays within the
 //! response's limit: a wave asks for the partitions next in order as long as their limits fit
 //! into what is left. When everything is read and it is too little, every partition is watched,
-//! and one that moves is read again. One that is still watched from an earlier poll is not read
-//! at all ([`tails`](super::tails)). Before it reads, at first and when it is woken, a poll waits
+//! and one that moves is read on, behind what the poll holds of it. One that is still watched from an earlier poll is
+//! not read at all ([`tails`](super::tails)). Before it reads, at first and when it is woken, a poll waits
 //! [in line](super::lines).
 //!
 //! The first batch of the first partition that has any goes through whatever its size (KIP-74), or a
@@ -19,14 +19,14 @@ use highwater_protocol::{
     ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
     FetchTopicResponse, IsolationLevel,
 };
-use highwater_record::{Buffer, LeaderEpoch, Offset};
+use highwater_record::{Buffer, Charge, LeaderEpoch, Offset};
 
 use super::errors::code_of_fetch;
 use super::handler::{Context, Handler, Named, Step};
 use super::lines::Line;
 use crate::counters::count;
-use crate::memory::{UNCHARGED_BYTES_MAX, left_for_clients};
-use crate::ops::{Fetch, Fetched, GroupId, Op, OpError, OpResult, Outcome, ReadFrom};
+use crate::memory::{UNCHARGED_BYTES_MAX, charge_held, heap_bytes, left_for_clients};
+use crate::ops::{Fetch, Fetched, GroupId, Op, OpError, OpResult, Outcome, ReadFrom, Tail};
 
 /// The most bytes of batches in a response, whatever the client asks for (RULES.md 6.2).
 pub const RESPONSE_BYTES_MAX: usize = 50 << 20;
@@ -61,8 +61,10 @@ pub(crate) struct FetchHandler {
     bytes_min: usize,
     bytes_max: usize,
     deadline: Duration,
-    /// Bytes in all parts that are read.
+    /// Bytes in all parts.
     bytes: usize,
+    /// What reads take of the heap that were each too small to be charged, and what is charged for them together.
+    small_reads: (usize, Option<Charge>),
     /// Bytes that the reads under way may bring.
     promised: usize,
     /// Bytes of the largest batch that was brought.
@@ -81,6 +83,9 @@ struct Part {
     current_leader_epoch: Option<LeaderEpoch>,
     /// Whether its last read was for a batch of any size.
     must_progress: bool,
+    /// The batches that were read so far.
+    spans: Vec<Buffer>,
+    bytes: usize,
     state: State,
 }
 
@@ -91,10 +96,10 @@ enum State {
     /// It is being read; so many bytes may come.
     Reading(Place, usize),
     /// Read, and not watched.
-    Read(Place, Fetched),
+    Read(Place, Tail),
     /// Read, and watched for more. If too many watch already, this is the answer when the poll's
     /// time is over.
-    Watched(Place, Fetched),
+    Watched(Place, Tail),
     /// It cannot be read.
     Failed(ErrorCode),
 }
@@ -102,7 +107,10 @@ enum State {
 #[derive(Debug, Clone, Copy)]
 struct Place {
     group: GroupId,
+    /// What the client has asked for.
     offset: Offset,
+    /// Behind what was read.
+    next: Offset,
 }
 
 impl Part {
@@ -110,7 +118,11 @@ impl Part {
         let found = cx.directory.partition(topic, request.index);
         let group = found.and_then(|it| named.once(it.group));
         let state = match (group, Offset::from_wire(request.fetch_offset)) {
-            (Ok(group), Some(offset)) => State::Unread(Place { group, offset }),
+            (Ok(group), Some(offset)) => State::Unread(Place {
+                group,
+                offset,
+                next: offset,
+            }),
             (Ok(_), None) => State::Failed(ErrorCode::OffsetOutOfRange),
             (Err(code), _) => State::Failed(code),
         };
@@ -119,24 +131,26 @@ impl Part {
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0),
             current_leader_epoch: LeaderEpoch::from_wire(request.current_leader_epoch),
             must_progress: false,
+            spans: Vec::new(),
+            bytes: 0,
             state,
         }
     }
 
-    fn bytes(&self) -> usize {
-        match &self.state {
-            State::Read(_, fetched) | State::Watched(_, fetched) => {
-                fetched.spans.iter().map(|span| span.len()).sum()
-            }
-            State::Unread(_) | State::Reading(..) | State::Failed(_) => 0,
+    /// How much more it may take. Nothing if a batch like its last would not fit, which the disk need not be asked.
+    fn room(&self) -> usize {
+        let room = self.max_bytes.saturating_sub(self.bytes);
+        match self.spans.last() {
+            Some(last) if last.len() > room => 0,
+            _ => room,
         }
     }
 
     /// Whether it was read, and there are records behind its offset, brought or not.
     fn has_records(&self) -> bool {
         match &self.state {
-            State::Read(place, fetched) | State::Watched(place, fetched) => {
-                place.offset < fetched.high_watermark
+            State::Read(place, tail) | State::Watched(place, tail) => {
+                place.offset < tail.high_watermark
             }
             State::Unread(_) | State::Reading(..) | State::Failed(_) => false,
         }
@@ -145,8 +159,8 @@ impl Part {
     /// Whether a limit has left records behind that are committed.
     fn is_cut_short(&self) -> bool {
         match &self.state {
-            State::Read(_, fetched) | State::Watched(_, fetched) => {
-                fetched.next_offset < fetched.high_watermark
+            State::Read(place, tail) | State::Watched(place, tail) => {
+                place.next < tail.high_watermark
             }
             State::Unread(_) | State::Reading(..) | State::Failed(_) => false,
         }
@@ -154,12 +168,12 @@ impl Part {
 
     fn response(self) -> FetchPartitionResponse<Vec<Bytes>> {
         match self.state {
-            State::Read(_, fetched) | State::Watched(_, fetched) => FetchPartitionResponse {
-                high_watermark: fetched.high_watermark.to_wire(),
+            State::Read(_, tail) | State::Watched(_, tail) => FetchPartitionResponse {
+                high_watermark: tail.high_watermark.to_wire(),
                 // There are no transactions, so none is open.
-                last_stable_offset: fetched.high_watermark.to_wire(),
-                log_start_offset: fetched.log_start_offset.to_wire(),
-                records: fetched.spans.into_iter().map(Bytes::from).collect(),
+                last_stable_offset: tail.high_watermark.to_wire(),
+                log_start_offset: tail.log_start_offset.to_wire(),
+                records: self.spans.into_iter().map(Bytes::from).collect(),
                 ..FetchPartitionResponse::refused(self.index, ErrorCode::None)
             },
             State::Failed(code) => FetchPartitionResponse::refused(self.index, code),
@@ -182,6 +196,7 @@ impl FetchHandler {
             bytes_max,
             deadline: Duration::ZERO,
             bytes: 0,
+            small_reads: (0, None),
             promised: 0,
             batch_bytes: 0,
             reading: 0,
@@ -285,6 +300,9 @@ impl FetchHandler {
         self.watch(cx);
         let now = cx.now.monotonic;
         if self.bytes > UNCHARGED_BYTES_MAX {
+            let (bytes, charge) = &mut self.small_reads;
+            *charge = None;
+            *charge = charge_held(cx.budget, *bytes);
             return Step::Wait(Some(self.deadline.min(now + HOLDING_LOOK)));
         }
         if is_starved {
@@ -297,7 +315,7 @@ impl FetchHandler {
     /// consumer far behind whose minimum is its limit would else wait out every poll.
     fn is_enough(&self) -> bool {
         let cut_short = self.parts.iter().filter(|it| it.is_cut_short());
-        let unfilled = cut_short.map(|it| it.max_bytes.saturating_sub(it.bytes()));
+        let unfilled = cut_short.map(|it| it.max_bytes.saturating_sub(it.bytes));
         self.bytes >= self.bytes_min
             || (self.bytes > 0
                 && unfilled.fold(self.bytes, usize::saturating_add) >= self.bytes_min)
@@ -308,10 +326,10 @@ impl FetchHandler {
     fn ends_within(&self, polls: u64) -> bool {
         let (mut brought, mut left) = (0_u64, 0_u64);
         for part in &self.parts {
-            if let State::Read(place, fetched) | State::Watched(place, fetched) = &part.state {
-                let next = fetched.next_offset.0;
+            if let State::Read(place, tail) | State::Watched(place, tail) = &part.state {
+                let next = place.next.0;
                 brought = brought.saturating_add(next.saturating_sub(place.offset.0));
-                left = left.saturating_add(fetched.high_watermark.0.saturating_sub(next));
+                left = left.saturating_add(tail.high_watermark.0.saturating_sub(next));
             }
         }
         let record_bytes = count(self.bytes).checked_div(brought);
@@ -320,7 +338,7 @@ impl FetchHandler {
     }
 
     fn may_read_more(&self) -> bool {
-        let wanted = self.bytes + self.promised + self.parts[self.next].max_bytes;
+        let wanted = self.bytes + self.promised + self.parts[self.next].room();
         self.is_full() || self.reading == 0 || wanted <= self.bytes_max
     }
 
@@ -335,12 +353,11 @@ impl FetchHandler {
         let at = self.parts.iter().position(Part::has_records)?;
         let part = &self.parts[at];
         let is_read = matches!(part.state, State::Read(..));
-        (is_read && !part.must_progress && part.bytes() == 0).then_some(at)
+        (is_read && !part.must_progress && part.bytes == 0).then_some(at)
     }
 
-    /// A part that was watched is to be read anew.
-    fn forget_read(&mut self, at: usize, place: Place) {
-        self.bytes -= self.parts[at].bytes();
+    /// A part that was watched is to be read on.
+    fn wake(&mut self, at: usize, place: Place) {
         self.parts[at].state = State::Unread(place);
         self.next = self.next.min(at);
     }
@@ -350,7 +367,7 @@ impl FetchHandler {
         self.reading == 0 && self.next < self.parts.len()
     }
 
-    /// Reads a part that holds no batches.
+    /// Reads on in a part.
     fn ask(&mut self, at: usize, must_progress: bool, cx: &mut Context<'_>) {
         let room = match self.is_full() {
             true => 0,
@@ -360,9 +377,9 @@ impl FetchHandler {
         let (State::Unread(place) | State::Read(place, _)) = part.state else {
             return;
         };
-        let max_bytes = part.max_bytes.min(room);
+        let max_bytes = part.room().min(room);
         let op = Op::Fetch(Fetch {
-            offset: place.offset,
+            offset: place.next,
             max_bytes,
             must_progress,
             current_leader_epoch: part.current_leader_epoch,
@@ -383,15 +400,40 @@ impl FetchHandler {
         };
         self.reading -= 1;
         self.promised -= promised;
-        part.state = match result {
-            Ok(fetched) => {
-                let lens = fetched.spans.iter().map(|span| span.len());
-                self.batch_bytes = lens.fold(self.batch_bytes, usize::max);
-                State::Read(place, fetched)
+        match result {
+            // What it holds was deleted meanwhile.
+            Ok(fetched) if part.bytes > 0 && place.offset < fetched.log_start_offset => {
+                self.fail(at, ErrorCode::OffsetOutOfRange)
             }
-            Err(error) => State::Failed(code_of_fetch(&error)),
-        };
-        self.bytes += part.bytes();
+            Ok(fetched) => {
+                let next = fetched.next_offset;
+                part.state = State::Read(Place { next, ..place }, fetched.tail());
+                self.hold(at, fetched.spans);
+            }
+            Err(error) => self.fail(at, code_of_fetch(&error)),
+        }
+    }
+
+    fn hold(&mut self, at: usize, spans: Vec<Buffer>) {
+        let lens = spans.iter().map(|span| span.len());
+        let (bytes, heap): (usize, _) = (lens.clone().sum(), heap_bytes(lens.clone()));
+        self.batch_bytes = lens.fold(self.batch_bytes, usize::max);
+        self.bytes += bytes;
+        if heap <= UNCHARGED_BYTES_MAX {
+            self.small_reads.0 += heap;
+        }
+        let part = &mut self.parts[at];
+        part.bytes += bytes;
+        match part.spans.is_empty() {
+            true => part.spans = spans,
+            false => part.spans.extend(spans),
+        }
+    }
+
+    fn fail(&mut self, at: usize, code: ErrorCode) {
+        let part = &mut self.parts[at];
+        self.bytes -= std::mem::take(&mut part.bytes);
+        (part.state, part.spans) = (State::Failed(code), Vec::new());
     }
 
     /// Watches, instead of reading them, the parts that are known to be at their ends; but for the first of each
@@ -406,7 +448,7 @@ impl FetchHandler {
                 && tail.check_epoch(part.current_leader_epoch).is_ok()
             {
                 cx.watch(at, place.group, tail);
-                part.state = State::Watched(place, Fetched::nothing(place.offset, tail));
+                part.state = State::Watched(place, tail);
             }
         }
     }
@@ -414,10 +456,9 @@ impl FetchHandler {
     /// Watches every part that is not watched yet.
     fn watch(&mut self, cx: &mut Context<'_>) {
         for (at, part) in self.parts.iter_mut().enumerate() {
-            if let State::Read(place, fetched) = &mut part.state {
-                cx.watch(at, place.group, fetched.tail());
-                let spans = std::mem::take(&mut fetched.spans);
-                part.state = State::Watched(*place, Fetched { spans, ..*fetched });
+            if let State::Read(place, tail) = part.state {
+                cx.watch(at, place.group, tail);
+                part.state = State::Watched(place, tail);
             }
         }
     }
@@ -425,10 +466,10 @@ impl FetchHandler {
     /// A consumer with one busy partition never waits. Its others are not to be read each time either.
     fn keep_tails(&self, cx: &mut Context<'_>) {
         for part in &self.parts {
-            if let State::Read(place, fetched) = &part.state
-                && place.offset == fetched.high_watermark
+            if let State::Read(place, tail) = part.state
+                && place.offset == tail.high_watermark
             {
-                cx.tails.keep(place.group, fetched.tail(), cx.ops);
+                cx.tails.keep(place.group, tail, cx.ops);
             }
         }
     }
@@ -437,18 +478,18 @@ impl FetchHandler {
     fn trim(&mut self) {
         let mut bytes = 0;
         for part in &mut self.parts {
-            if let State::Read(_, fetched) | State::Watched(_, fetched) = &mut part.state {
-                let room = self.bytes_max.saturating_sub(bytes).min(part.max_bytes);
-                let first = fetched.spans.first().filter(|_| bytes == 0);
-                let room = first.map_or(room, |first| room.max(first.len()));
-                fit(&mut fetched.spans, room);
-            }
-            bytes += part.bytes();
+            let room = self.bytes_max.saturating_sub(bytes).min(part.max_bytes);
+            let first = part.spans.first().filter(|_| bytes == 0);
+            let room = first.map_or(room, |first| room.max(first.len()));
+            fit(&mut part.spans, room);
+            bytes += part.spans.iter().map(|span| span.len()).sum::<usize>();
         }
     }
 
     fn finish(&mut self) -> Step {
         self.trim();
+        // The answer is charged for all.
+        self.small_reads = (0, None);
         let mut parts = std::mem::take(&mut self.parts).into_iter();
         let topics = self.request.topics.iter().map(|topic| FetchTopicResponse {
             name: topic.name.clone(),
@@ -517,7 +558,7 @@ impl Handler for FetchHandler {
             (State::Watched(..), Err(OpError::Busy(_))) => return Step::Wait(None),
             // It has moved; or it cannot be watched, and reading it says why.
             (&State::Watched(from, _), Ok(Outcome::Moved) | Err(_)) => {
-                self.forget_read(place, from);
+                self.wake(place, from);
                 if self.needs_turn() {
                     return self.line_up(cx);
                 }

@@ -25,6 +25,7 @@ use crate::ops::{
 };
 use crate::service::{Reach, Service, ServiceAddress, ServiceOutput};
 
+mod gathering;
 mod limits;
 mod lines;
 mod memory;

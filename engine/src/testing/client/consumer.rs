@@ -110,7 +110,7 @@ impl Consumer {
         };
         let request = FetchRequest {
             max_wait_ms: scene.rng.i32(0..400),
-            min_bytes: 1,
+            min_bytes: scene.rng.i32(-12_000..4_000).max(1),
             max_bytes: 50 << 20,
             topics: vec![FetchTopic {
                 name: self.seat.topic(),

@@ -27,6 +27,7 @@ LOGS = {
     "large-batches": (1, 6, "--seconds 8 --producers 4 --batch-bytes 1048576 --memory-bytes 16777216"),
     "middle-batches": (1, 6, "--seconds 8 --producers 4 --batch-bytes 600000 --memory-bytes 16777216"),
     "small-batches": (8, 3, "--rate 60000 --seconds 3 --record-bytes 100 --batch-bytes 200 --producers 32 --linger-ms 0"),
+    "many-files": (1, 100, "--rate 80000 --seconds 40 --batch-bytes 8192 --producers 8"),
     "many-partitions": (10, 1_000, "--rate 2000 --seconds 1 --batch-bytes 1200 --producers 1 --linger-ms 0"),
 }
 # What a fast disk takes of large batches, and two more files of a GiB for each partition.

@@ -13,6 +13,11 @@ use crate::ids::LogIndex;
 /// The closest that two points lie, in bytes.
 pub(crate) const INTERVAL_MIN: u64 = 4 << 10;
 
+/// Further into a file they lie this part of their position apart, up to the least that a read takes anyway. All
+/// points of all files stay in memory: at the closest they would be 8 MB for each GB that a node keeps.
+const POSITION_DIVISOR: u64 = 32;
+const INTERVAL_OF_READS: u64 = 64 << 10;
+
 /// Points of a file, ascending, and its largest timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Points {
@@ -72,8 +77,11 @@ impl Points {
         }
         self.largest_timestamp = self.largest_timestamp.max(timestamp);
         self.largest_append_time = self.largest_append_time.max(header.append_time);
+        let interval = self
+            .interval
+            .max((position / POSITION_DIVISOR).min(INTERVAL_OF_READS));
         let due = self.points.last().is_none_or(|last| {
-            position.saturating_sub(last.position) >= self.interval && last.index < header.index
+            position.saturating_sub(last.position) >= interval && last.index < header.index
         });
         if due && self.points.len() < SPARSE_POINTS_MAX {
             self.points.push(Point {
@@ -264,10 +272,24 @@ mod tests {
     }
 
     #[test]
+    fn a_file_of_middle_size_has_few_points_and_none_further_apart_than_a_read() {
+        let mut points = Points::new(16 << 20);
+        for index in 1..4_096 {
+            points.push(&header(index), index * 4_096, 0);
+        }
+        let gaps = points
+            .as_slice()
+            .windows(2)
+            .map(|two| two[1].position - two[0].position);
+        assert!(gaps.len() < 350);
+        assert_eq!(gaps.max(), Some(64 << 10));
+    }
+
+    #[test]
     fn the_number_of_points_is_bounded() {
         let mut points = Points::new(0);
         for index in 1..=20_000 {
-            points.push(&header(index), index * 4_096, 0);
+            points.push(&header(index), index * INTERVAL_OF_READS, 0);
         }
         assert_eq!(points.as_slice().len(), SPARSE_POINTS_MAX);
     }

@@ -504,3 +504,12 @@ fn a_start_waits_for_many_groups_at_a_time_and_leaves_none_of_their_files_open()
     assert!(many.0 - few.0 < 200, "{} waits", many.0);
     assert_eq!(many.1, few.1);
 }
+
+#[test]
+fn who_reads_on_by_index_does_not_go_back_to_the_last_point() {
+    let mut node = on_disk(600, 10_000, config());
+    node.store.storage_mut().read_bytes = 0;
+    read_all(&mut node, 100_000);
+    let percent = node.store.storage().read_bytes * 100 / (600 * 10_000);
+    assert!(percent < 120, "{percent} %");
+}

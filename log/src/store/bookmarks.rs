@@ -1,4 +1,4 @@
-//! Where consumers have stopped reading files, and so will go on.
+//! Where readers have stopped reading files, and so will go on.
 //!
 //! The points of a large file's index are 256 KiB apart. Without a bookmark each read would take half of that from
 //! the disk once more, only to find its first frame.
@@ -9,15 +9,22 @@
 use highwater_record::Offset;
 use rustc_hash::FxHashMap;
 
-use crate::ids::{GroupId, Sequence};
+use crate::ids::{GroupId, LogIndex, Sequence};
 
 /// A bookmark outlasts so many later ones, and not twice as many.
 const GENERATION: usize = 3_072;
 
-/// An offset in a file.
-pub(super) type Place = (GroupId, Sequence, Offset);
+/// What a reader asks for an entry by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Name {
+    Index(LogIndex),
+    Offset(Offset),
+}
 
-/// Positions of frames, by the offset that they begin with.
+/// An entry in a file.
+type Place = (GroupId, Sequence, Name);
+
+/// Positions of frames.
 #[derive(Debug, Default)]
 pub(super) struct Bookmarks {
     young: FxHashMap<Place, u64>,
@@ -47,7 +54,7 @@ mod tests {
 
     #[test]
     fn the_latest_are_kept_and_no_more() {
-        let place = |at| (GroupId(1), Sequence(1), Offset(at));
+        let place = |at| (GroupId(1), Sequence(1), Name::Offset(Offset(at)));
         let (mut bookmarks, generation) = (Bookmarks::default(), GENERATION as u64);
         (0..=2 * generation).for_each(|at| bookmarks.set(place(at), at));
         assert_eq!(bookmarks.get(place(generation)), Some(generation));

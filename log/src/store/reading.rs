@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use highwater_record::{Buffer, Offset};
 
+use super::bookmarks::Name;
 use super::pace::PIECE_BYTES;
 use super::{Action, Store};
 use crate::alarm::{Alarm, Damage};
@@ -174,8 +175,7 @@ impl<S: Storage> Store<S> {
         let goal = Goal::Entries(wanted);
         let position = segment.points.for_index(from).map(|point| point.position);
         let mut job = new_job(state, segment, ticket, goal, begin, position);
-        if let Some(offset) = wanted.offset
-            && let Some(position) = self.bookmarks.get((group, segment.sequence, offset))
+        if let Some(position) = self.bookmarks.get((group, segment.sequence, wanted.name()))
             && (job.point + 1..segment.written_end).contains(&position)
         {
             (job.position, job.is_guess) = (position, true);
@@ -423,11 +423,17 @@ impl<S: Storage> Store<S> {
         match parsed {
             Walked::Entries(entries) => {
                 self.count_read(job, &entries);
-                self.set_bookmark(job, entries.last().map(Entry::end_offset), position);
+                if let Goal::Entries(next) = job.goal {
+                    self.bookmarks
+                        .set((job.group, job.sequence, next.name()), position);
+                }
                 Parsed::Done(Ok(Found::Entries(entries)))
             }
             Walked::Timestamp(found) => {
-                self.set_bookmark(job, found.map(|it| it.offset), position);
+                if let Some(name) = found.map(|it| Name::Offset(it.offset)) {
+                    self.bookmarks
+                        .set((job.group, job.sequence, name), position);
+                }
                 Parsed::Done(Ok(Found::Timestamp(found)))
             }
             Walked::Needs(len) => {
@@ -441,13 +447,6 @@ impl<S: Storage> Store<S> {
                 }
             }
             Walked::Bad(index) => self.damaged(job, index, bad_at),
-        }
-    }
-
-    fn set_bookmark(&mut self, job: &ReadJob, offset: Option<Offset>, position: u64) {
-        if let Some(offset) = offset {
-            self.bookmarks
-                .set((job.group, job.sequence, offset), position);
         }
     }
 

@@ -8,6 +8,7 @@ use crate::event::TimestampOffset;
 use crate::format::frame::{FRAME_ALIGN, FrameHeader, HEADER_LEN, header_with_salt};
 use crate::ids::LogIndex;
 use crate::scan::{checked_body, timestamp_of};
+use crate::store::bookmarks::Name;
 
 /// Steps from frame to frame through bytes of a file.
 pub(super) struct Walk<'a> {
@@ -22,14 +23,19 @@ pub(super) struct Walk<'a> {
     pub(super) bad_at: Option<u64>,
 }
 
-/// Which entries a read is for.
+/// Which entries a read is for. It moves on with the walk.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
-    /// The next one, as far as the walk has come.
     pub(super) from: LogIndex,
     /// Those before the one that holds it are passed, by their headers alone.
     pub(super) offset: Option<Offset>,
     pub(super) max_bytes: usize,
+}
+
+impl Wanted {
+    pub(super) fn name(&self) -> Name {
+        self.offset.map_or(Name::Index(self.from), Name::Offset)
+    }
 }
 
 pub(super) enum Walked {
@@ -42,11 +48,12 @@ pub(super) enum Walked {
 }
 
 impl Walk<'_> {
-    /// Goes on with the entry at the position, if there is one and it begins with the offset that is wanted.
+    /// Goes on with the entry at the position, if there is one and it is the one that is wanted.
     pub(super) fn resume(&self, wanted: &mut Wanted) -> bool {
-        let header = self.header().flatten();
-        let header =
-            header.filter(|it| it.kind.entry().is_some() && Some(it.base_offset) == wanted.offset);
+        let header = self.header().flatten().filter(|it| {
+            let names = [Name::Index(it.index), Name::Offset(it.base_offset)];
+            it.kind.entry().is_some() && names.contains(&wanted.name())
+        });
         wanted.from = header.map_or(wanted.from, |it| it.index);
         header.is_some()
     }
@@ -67,6 +74,7 @@ impl Walk<'_> {
                         return Walked::Entries(entries);
                     }
                     wanted.from = entry.id.index.next();
+                    wanted.offset = wanted.offset.and(Some(entry.end_offset()));
                     let is_last = entry.id.index >= self.last;
                     entries.push(entry);
                     self.position += len;
@@ -139,7 +147,7 @@ impl Walk<'_> {
             return Step::Bad;
         }
         let end = header.base_offset.advance(header.offset_span.into());
-        if wanted.offset.is_some_and(|offset| end <= offset) {
+        if !must_follow && wanted.offset.is_some_and(|offset| end <= offset) {
             return Step::Pass(len);
         }
         let Some(bytes) = self.behind_header(&header) else {

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use highwater_protocol::SPLICE_BYTES_MIN;
-use highwater_record::{Budget, Charge};
+use highwater_record::{Budget, Buffer, Charge};
 
 /// How many eighths of the memory may be in use when more is read for clients. That is one more than
 /// the tail cache may have at most.
@@ -59,6 +59,30 @@ pub(crate) fn heap_bytes(batches: impl Iterator<Item = usize>) -> usize {
     batches.map(|len| HANDLE_BYTES + copied(len)).sum()
 }
 
+/// Batches as an answer has them. A long row of small ones, which it would copy anyway, is copied here: a handle of
+/// each would cost more than its bytes.
+pub(crate) fn into_chunks(batches: Vec<Buffer>, budget: &Budget) -> Vec<Bytes> {
+    let (mut chunks, mut batches) = (Vec::new(), batches.into_iter());
+    while !batches.as_slice().is_empty() {
+        let lens = batches.as_slice().iter().map(|it| it.len());
+        let small = lens.take_while(|&len| len < SPLICE_BYTES_MIN);
+        let (count, bytes) = (small.clone().count(), small.sum());
+        let row = batches.by_ref().take(count.max(1));
+        // The answer charges what it copies all together, and misses none of it.
+        if bytes <= UNCHARGED_BYTES_MAX {
+            chunks.extend(row.map(Bytes::from));
+            continue;
+        }
+        let mut copy = Vec::with_capacity(bytes);
+        row.for_each(|batch| copy.extend_from_slice(&batch));
+        chunks.push(match charge_held(budget, bytes) {
+            Some(charge) => with_charge(copy.into(), charge),
+            None => copy.into(),
+        });
+    }
+    chunks
+}
+
 /// Counts memory that a client holds already. Only as far as clients may have any: that stops further reads,
 /// and more would be taken from writers.
 pub(crate) fn charge_held(budget: &Budget, bytes: usize) -> Option<Charge> {
@@ -102,5 +126,19 @@ mod tests {
             )
         };
         assert_eq!([151, 152].map(with_mib_used), [(64, 9), (16, 8)]);
+    }
+
+    #[test]
+    fn long_rows_of_small_batches_become_one_chunk_that_is_charged() {
+        let lens = [&[100; 2][..], &[2_000], &[1_000; 5], &[2_000], &[100]].concat();
+        let batches: Vec<Vec<u8>> = lens
+            .iter()
+            .zip(0..)
+            .map(|(&len, at)| vec![at; len])
+            .collect();
+        let budget = Budget::new(1 << 20);
+        let chunks = into_chunks(batches.iter().cloned().map(Buffer::from).collect(), &budget);
+        assert_eq!(chunks.concat(), batches.concat());
+        assert_eq!((chunks.len(), budget.used()), (6, 5_000));
     }
 }

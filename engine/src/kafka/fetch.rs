@@ -19,13 +19,13 @@ use highwater_protocol::{
     ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
     FetchTopicResponse, IsolationLevel,
 };
-use highwater_record::{Buffer, Charge, LeaderEpoch, Offset};
+use highwater_record::{Budget, Buffer, Charge, LeaderEpoch, Offset};
 
 use super::errors::code_of_fetch;
 use super::handler::{Context, Handler, Named, Step};
 use super::lines::Line;
 use crate::counters::count;
-use crate::memory::{UNCHARGED_BYTES_MAX, charge_held, heap_bytes, left_for_clients};
+use crate::memory::{UNCHARGED_BYTES_MAX, charge_held, heap_bytes, into_chunks, left_for_clients};
 use crate::ops::{Fetch, Fetched, GroupId, Op, OpError, OpResult, Outcome, ReadFrom, Tail};
 
 /// The most bytes of batches in a response, whatever the client asks for (RULES.md 6.2).
@@ -166,14 +166,14 @@ impl Part {
         }
     }
 
-    fn response(self) -> FetchPartitionResponse<Vec<Bytes>> {
+    fn response(self, budget: &Budget) -> FetchPartitionResponse<Vec<Bytes>> {
         match self.state {
             State::Read(_, tail) | State::Watched(_, tail) => FetchPartitionResponse {
                 high_watermark: tail.high_watermark.to_wire(),
                 // There are no transactions, so none is open.
                 last_stable_offset: tail.high_watermark.to_wire(),
                 log_start_offset: tail.log_start_offset.to_wire(),
-                records: self.spans.into_iter().map(Bytes::from).collect(),
+                records: into_chunks(self.spans, budget),
                 ..FetchPartitionResponse::refused(self.index, ErrorCode::None)
             },
             State::Failed(code) => FetchPartitionResponse::refused(self.index, code),
@@ -295,7 +295,7 @@ impl FetchHandler {
             || self.parts.iter().any(failed)
         {
             self.keep_tails(cx);
-            return self.finish();
+            return self.finish(cx.budget);
         }
         self.watch(cx);
         let now = cx.now.monotonic;
@@ -486,7 +486,7 @@ impl FetchHandler {
         }
     }
 
-    fn finish(&mut self) -> Step {
+    fn finish(&mut self, budget: &Budget) -> Step {
         self.trim();
         // The answer is charged for all.
         self.small_reads = (0, None);
@@ -496,7 +496,7 @@ impl FetchHandler {
             partitions: parts
                 .by_ref()
                 .take(topic.partitions.len())
-                .map(Part::response)
+                .map(|part| part.response(budget))
                 .collect(),
         });
         respond(ErrorCode::None, topics.collect())

@@ -53,6 +53,9 @@ const NEAR_POLLS_MAX: u64 = 16;
 /// What a record is taken to weigh where a poll has brought none, in bytes.
 const RECORD_BYTES_GUESS: u64 = 1 << 10;
 
+/// How many batches are put into an answer in the time that [lines](super::lines) count for a partition.
+const BATCHES_PER_WORK: usize = 8;
+
 /// A Fetch request on its way.
 #[derive(Debug)]
 pub(crate) struct FetchHandler {
@@ -73,6 +76,18 @@ pub(crate) struct FetchHandler {
     reading: usize,
     /// No part before this one is unread.
     next: usize,
+    stage: Stage,
+}
+
+/// Polls that gather the same batches end together, and the turns that they have had were for a few of those each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Its last turn was for all that it holds.
+    Served,
+    /// It has waited with batches in hand.
+    Gathering,
+    /// It has so many that it waits in line to make its answer.
+    Ending,
 }
 
 /// A partition of the request.
@@ -201,6 +216,7 @@ impl FetchHandler {
             batch_bytes: 0,
             reading: 0,
             next: 0,
+            stage: Stage::Served,
         }
     }
 
@@ -294,12 +310,12 @@ impl FetchHandler {
             || self.parts.is_empty()
             || self.parts.iter().any(failed)
         {
-            self.keep_tails(cx);
-            return self.finish(cx.budget);
+            return self.end(cx);
         }
         self.watch(cx);
         let now = cx.now.monotonic;
         if self.bytes > UNCHARGED_BYTES_MAX {
+            self.stage = Stage::Gathering;
             let (bytes, charge) = &mut self.small_reads;
             *charge = None;
             *charge = charge_held(cx.budget, *bytes);
@@ -309,6 +325,19 @@ impl FetchHandler {
             self.deadline = self.deadline.min(now + STARVED_WAIT);
         }
         Step::Wait(Some(self.deadline))
+    }
+
+    fn end(&mut self, cx: &mut Context<'_>) -> Step {
+        if self.stage != Stage::Served {
+            let batches: usize = self.parts.iter().map(|it| it.spans.len()).sum();
+            let work = batches / BATCHES_PER_WORK;
+            if Line::of_question(work) == Line::Wide {
+                self.stage = Stage::Ending;
+                return Step::LineUp(Line::Wide, work);
+            }
+        }
+        self.keep_tails(cx);
+        self.finish(cx.budget)
     }
 
     /// Whole batches seldom fill a limit. As in Kafka, what is there counts up to it, though less is sent: a
@@ -544,6 +573,9 @@ impl Handler for FetchHandler {
     fn handle_served(&mut self, cx: &mut Context<'_>) -> Step {
         if self.parts.is_empty() {
             self.begin(cx);
+        }
+        if self.stage == Stage::Ending {
+            self.stage = Stage::Served;
         }
         self.go_on(cx)
     }

@@ -44,7 +44,7 @@ pub(crate) enum Line {
     Behind,
     /// Questions about few partitions.
     Narrow,
-    /// About many.
+    /// About many; and answers of thousands of batches, which polls have gathered.
     Wide,
 }
 

@@ -67,3 +67,23 @@ fn f75_many_small_reads_count_together() {
     }
     assert!((50_000..70_000).contains(&bench.budget.used()));
 }
+
+#[test]
+fn polls_with_thousands_of_batches_end_one_in_a_turn() {
+    let mut bench = Bench::new(1);
+    let request = FetchRequest {
+        min_bytes: 1 << 20,
+        ..fetch(500, i32::MAX, &[0])
+    };
+    for number in 0..3 {
+        bench.send(&request, 12, number);
+    }
+    for (id, ..) in bench.asked() {
+        bench.answer(id, fetched(&[&[7; 70][..]; 3_000], 3_000));
+    }
+    for _ in 0..3 {
+        bench.pass(Duration::from_secs(1));
+        assert!(bench.response().is_some());
+        assert!(bench.response().is_none());
+    }
+}

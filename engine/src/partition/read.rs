@@ -21,6 +21,10 @@ pub(super) const READS_MAX: usize = 1_024;
 /// How many bytes are read for a fetch at once; it goes on from there.
 const FETCH_STEP_BYTES_MAX: usize = 8 << 20;
 
+/// What part of its limit a fetch does without, rather than wait for the disk once more. Frames are longer than their
+/// batches, so a read of as many bytes as are wanted always leaves a rest.
+const REST_DIVISOR: usize = 8;
+
 /// How often a read is tried before its failure is told. What a disk refuses once it may give
 /// the next time (F19); what is damaged is quarantined at the first try, and refused at once then.
 pub(super) const READ_ATTEMPTS_MAX: u8 = 3;
@@ -367,7 +371,10 @@ impl Partition {
             Some(PendingRead::Fetch(mut gather)) => match result {
                 Ok(entries) => {
                     gather.attempt = 1;
-                    if self.gathered(env.pool.budget(), &mut gather, entries) {
+                    let enough = gather.fetch.max_bytes - gather.fetch.max_bytes / REST_DIVISOR;
+                    if self.gathered(env.pool.budget(), &mut gather, entries)
+                        || gather.bytes >= enough
+                    {
                         self.fetch_done(env.effects, gather);
                     } else {
                         self.gather(env, gather);

@@ -11,9 +11,13 @@ use crate::ops::{Fetch, Fetched, OffsetSpec, Op, OpError, Outcome, ReadFrom};
 
 /// A node with eight batches of one size, all on disk only. Gives the size too.
 fn on_disk() -> (Cluster, usize) {
+    so_many_on_disk(8)
+}
+
+fn so_many_on_disk(count: usize) -> (Cluster, usize) {
     let value = "v".repeat(1_000);
     let mut cluster = Cluster::new(1);
-    for _ in 0..8 {
+    for _ in 0..count {
         cluster.ask(1, produce(&value));
     }
     cluster.restart(1);
@@ -60,6 +64,14 @@ fn what_would_likely_not_fit_is_not_read() {
 }
 
 #[test]
+fn a_small_rest_is_not_worth_another_read() {
+    let (mut cluster, size) = so_many_on_disk(90);
+    let before = cluster.report(1).log.cache_misses;
+    assert!(fetched(&mut cluster, 0, 80 * size).spans.len() >= 70);
+    assert_eq!(cluster.report(1).log.cache_misses - before, 1);
+}
+
+#[test]
 fn what_is_known_not_to_fit_is_not_read() {
     let (mut cluster, size) = on_disk();
     let mut batches_and_reads = |max_bytes| {
@@ -83,7 +95,9 @@ fn what_is_known_not_to_fit_is_not_read() {
 fn the_first_batch_is_found_even_by_who_wants_no_bytes() {
     let (mut cluster, _) = on_disk();
     for offset in 0..8 {
+        let before = cluster.report(1).log.cache_misses;
         let fetched = fetched(&mut cluster, offset, 0);
+        assert_eq!(cluster.report(1).log.cache_misses - before, 1);
         assert_eq!(fetched.spans.len(), 1);
         assert_eq!(fetched.next_offset, Offset(offset + 1));
     }

@@ -226,10 +226,18 @@ impl Group {
     }
 
     /// A file by its number.
+    pub(crate) fn segment(&self, sequence: Sequence) -> Option<&Segment> {
+        self.place_of(sequence).map(|at| &self.segments[at])
+    }
+
     pub(crate) fn segment_mut(&mut self, sequence: Sequence) -> Option<&mut Segment> {
+        self.place_of(sequence).map(|at| &mut self.segments[at])
+    }
+
+    fn place_of(&self, sequence: Sequence) -> Option<usize> {
         self.segments
-            .iter_mut()
-            .find(|segment| segment.sequence == sequence)
+            .binary_search_by_key(&sequence, |it| it.sequence)
+            .ok()
     }
 
     /// Takes a file that was made anew in between those beside it. Whether there is a place for it.

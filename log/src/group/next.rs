@@ -427,7 +427,7 @@ impl Group {
         let segment = self
             .segments
             .iter_mut()
-            .find(|segment| segment.sequence == active.sequence);
+            .rfind(|segment| segment.sequence == active.sequence);
         let segment = segment.expect("the file that is being written is among the files");
         for frame in &gathered.frames {
             let header = &frame.header;

@@ -234,10 +234,7 @@ impl<S: Storage> Store<S> {
         ticket: Ticket,
     ) {
         let state = &self.groups[&group];
-        let segment = state
-            .segments
-            .iter()
-            .find(|segment| segment.sequence == sequence);
+        let segment = state.segment(sequence);
         let segment = segment.expect("the caller chose one of the group's files");
         let point = segment.points.for_timestamp(timestamp);
         let start = segment.points.for_offset(state.log_start_offset);
@@ -395,8 +392,7 @@ impl<S: Storage> Store<S> {
     /// Makes what it can of the bytes that were read, which start at `start` in the file.
     fn parse(&mut self, job: &mut ReadJob, bytes: &Buffer, start: u64) -> Parsed {
         let state = &self.groups[&job.group];
-        let segment = state.segments.iter().find(|it| it.sequence == job.sequence);
-        let Some(segment) = segment else {
+        let Some(segment) = state.segment(job.sequence) else {
             return Parsed::Done(Err(ReadError::Cut));
         };
         let mut walk = Walk {

@@ -513,3 +513,21 @@ fn who_reads_on_by_index_does_not_go_back_to_the_last_point() {
     let percent = node.store.storage().read_bytes * 100 / (600 * 10_000);
     assert!(percent < 120, "{percent} %");
 }
+
+#[test]
+fn a_fetch_goes_on_where_a_search_or_a_fetch_has_stopped() {
+    let mut node = on_disk(600, 10_000, config());
+    for index in 500..504 {
+        let time = i64::try_from(index).unwrap() * 1_000;
+        node.store
+            .offset_for_timestamp(GROUP, time, Ticket(0))
+            .unwrap();
+        node.settle();
+        let mut offset = Offset((index - 1) * 10);
+        for _ in 0..2 {
+            let entries = node.fetch(GROUP, offset, 100_000).unwrap();
+            assert!(entries.len() >= 9, "all that is read is of use");
+            offset = entries.last().unwrap().end_offset();
+        }
+    }
+}

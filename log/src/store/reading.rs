@@ -418,6 +418,10 @@ impl<S: Storage> Store<S> {
         let bad_at = walk.bad_at.unwrap_or(position);
         match parsed {
             Walked::Entries(entries) => {
+                // Which entry holds an offset was not known when the read began.
+                if let Some(first) = state.hole_at(entries[0].id.index) {
+                    return Parsed::Done(Err(ReadError::Quarantined { first }));
+                }
                 self.count_read(job, &entries);
                 if let Goal::Entries(next) = job.goal {
                     self.bookmarks
@@ -457,7 +461,7 @@ impl<S: Storage> Store<S> {
     /// A frame that was good once does not verify: reported by name and offset, quarantined,
     /// never served.
     fn damaged(&mut self, job: &ReadJob, index: LogIndex, position: u64) -> Parsed {
-        // It lay on the way to an offset, and will for each who asks again.
+        // Who asks by offset meets a hole that is known only here, and again each time.
         if let Some(first) = self.groups[&job.group].hole_at(index) {
             return Parsed::Done(Err(ReadError::Quarantined { first }));
         }

@@ -1,6 +1,4 @@
-//! A consumer's way to its place in a file. Rot shows which frames it looks at.
-
-use highwater_log::Ticket;
+//! A consumer's way to its place in a file.
 
 use super::*;
 
@@ -14,32 +12,24 @@ fn running(healthy: &MemoryDisk) -> (Node, MemoryDisk) {
 fn a_fetch_passes_what_lies_before_its_offset_in_one_read() {
     let (mut node, disk) = running(&one_file());
     rot(&disk, 3, Rot::Body);
+    rot(&disk, 9, Rot::Header);
+    rot(&disk, 5, Rot::Header);
     let entries = node.fetch(GROUP, Offset(95), 1).unwrap();
     assert_eq!(entries[0].id.index, LogIndex(10));
     assert_eq!(node.store.counters().direct_bytes, 100);
 }
 
 #[test]
-fn a_bad_header_on_the_way_is_one_alarm_however_often_it_is_met() {
-    let (mut node, disk) = running(&one_file());
-    rot(&disk, 3, Rot::Header);
-    for _ in 0..3 {
-        assert!(node.fetch(GROUP, Offset(95), 1).is_err());
-    }
-    assert_eq!(node.store.counters().alarms, 1);
-}
-
-#[test]
-fn a_fetch_goes_on_where_a_fetch_or_a_search_has_stopped() {
-    let (mut node, disk) = running(&one_file());
-    node.consume(GROUP, 9);
-    node.store
-        .offset_for_timestamp(GROUP, 15_000, Ticket(0))
-        .unwrap();
-    node.settle();
-    rot(&disk, 3, Rot::Header);
-    for index in [10, 15, 11, 16] {
-        assert_eq!(node.consume(GROUP, index).id.index.0, index);
+fn a_bad_entry_is_one_alarm_however_often_it_is_fetched() {
+    for what in [Rot::Header, Rot::Body] {
+        let (mut node, disk) = running(&one_file());
+        rot(&disk, 10, what);
+        rot(&disk, 3, Rot::Header);
+        for _ in 0..3 {
+            assert!(node.fetch(GROUP, Offset(95), 1).is_err());
+        }
+        assert_eq!(node.consume(GROUP, 11).id.index, LogIndex(11));
+        assert_eq!(node.store.counters().alarms, 1);
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Walk<'a> {
     pub(super) last: LogIndex,
     /// Where the next frame starts.
     pub(super) position: u64,
-    /// Where the first header was that does not hold.
+    /// Where the first header was that does not hold, of those that may be of the entry that is wanted.
     pub(super) bad_at: Option<u64>,
 }
 
@@ -64,10 +64,6 @@ impl Walk<'_> {
         loop {
             match self.step(wanted, !entries.is_empty()) {
                 Step::Skip(len) => self.position += len,
-                Step::Pass(len) => {
-                    wanted.from = wanted.from.next();
-                    self.position += len;
-                }
                 Step::Entry(entry, len) => {
                     bytes = bytes.saturating_add(entry.body.len());
                     if !entries.is_empty() && bytes > wanted.max_bytes {
@@ -126,8 +122,8 @@ impl Walk<'_> {
         }
     }
 
-    /// The frame at the position: skipped if it is below the next one wanted, else it must be that entry.
-    fn step(&mut self, wanted: &Wanted, must_follow: bool) -> Step {
+    /// The frame at the position: skipped if it is before what is wanted, else it must be that entry.
+    fn step(&mut self, wanted: &mut Wanted, must_follow: bool) -> Step {
         let next = wanted.from;
         let header = match self.header() {
             None => return Step::Short(HEADER_LEN),
@@ -143,12 +139,18 @@ impl Walk<'_> {
                 Step::Skip(len)
             };
         };
-        if header.index != next || header.index > self.last {
+        // Entries may be missing on the way to an offset, but not the one that holds it.
+        let ahead = wanted
+            .offset
+            .filter(|&offset| !must_follow && header.base_offset <= offset);
+        if (header.index != next && ahead.is_none()) || header.index > self.last {
             return Step::Bad;
         }
+        (wanted.from, self.bad_at) = (header.index, None);
         let end = header.base_offset.advance(header.offset_span.into());
-        if !must_follow && wanted.offset.is_some_and(|offset| end <= offset) {
-            return Step::Pass(len);
+        if ahead.is_some_and(|offset| end <= offset) {
+            wanted.from = header.index.next();
+            return Step::Skip(len);
         }
         let Some(bytes) = self.behind_header(&header) else {
             return Step::Short(header.frame_len());
@@ -207,8 +209,6 @@ impl Walk<'_> {
 
 enum Step {
     Skip(u64),
-    /// The next entry, and not wanted.
-    Pass(u64),
     Entry(Entry, u64),
     Short(usize),
     Bad,

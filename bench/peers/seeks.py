@@ -1,14 +1,13 @@
 #!/usr/bin/env python3
 """What it takes to find a place in a large file, and to read on from there.
 
-    seeks.py --dir /var/lib [--kafka] now=target/release/highwater [before=BINARY]
+    seeks.py --dir /var/lib now=target/release/highwater [before=BINARY]
 
 A partition has 600 MiB, so that its files have grown; then batches of 16 KiB; then batches of one record of 100 bytes;
 then as much as pushes those out of the tail cache. Records bear the times of yesterday, as in a copy of another topic,
 and retention is at work. Those of a second partition are of today. One client asks, one request after the other.
 
-Highwater reads an unsealed file from the disk, Kafka from the page cache. Builds take turns; Kafka has its own
-afterwards. Servers and folders are gone when it ends, also by Ctrl-C.
+Builds take turns. Servers and folders are gone when it ends, also by Ctrl-C.
 """
 
 import argparse
@@ -22,16 +21,14 @@ import struct
 import time
 from collections.abc import Callable
 
-import kafka_site
 from builds import build, order
 from crowds import Consumer, find_end
 from highwater_site import HighwaterSite
-from loads import KafkaDriver, Load, until_compiled, wait_until_whole
-from peers import PEERS, SYNCED, folder_of, say
+from loads import KafkaDriver, Load
+from peers import SYNCED, folder_of, say
 from processes import Failed, Servers, cpu_seconds, said_in_a_line
 from report import Spread, aligned
 
-HERE = pathlib.Path(__file__).parent
 CONFIGS = {"retention.bytes": 220 << 20}
 AGES_MS = {"yesterday": 86_400_000, "today": 0}
 # Offsets. Each batch has one record, and only the small ones' times go on: by a millisecond each.
@@ -142,7 +139,6 @@ def take_turns(drivers: dict[str, KafkaDriver], options: argparse.Namespace) -> 
             seekers = {topic: stack.enter_context(contextlib.closing(Seeker(driver, topic))) for topic in AGES_MS}
             pids = driver.site.servers.pids
             measures[name] = functools.partial(measure, seekers=seekers, pids=pids, seconds=options.seconds)
-            until_compiled(pids, lambda: list(map(measures[name], CASES.values())), say)
         for turn in range(options.runs):
             say(f"{', '.join(drivers)}: turn {turn + 1} of {options.runs}")
             for case, name in itertools.product(CASES, order(list(drivers), turn)):
@@ -159,27 +155,17 @@ def of_builds(options: argparse.Namespace) -> dict[tuple, list]:
         return take_turns(drivers, options)
 
 
-def of_kafka(jars: pathlib.Path, options: argparse.Namespace) -> dict[tuple, list]:
-    with folder_of(options, "kafka") as folder, Servers() as servers:
-        driver = KafkaDriver(options.builds[-1][1], kafka_site.KafkaSite(jars, folder, servers), PEERS["kafka"], CONFIGS)
-        wait_until_whole(driver)
-        return take_turns({"Kafka": driver}, options)
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("builds", nargs="+", type=build, metavar="NAME=BINARY", help="one or more, by any names")
-    parser.add_argument("--kafka", action="store_true", help="Apache Kafka too")
     parser.add_argument("--seconds", type=float, default=1, help="how long each is counted [1]")
     parser.add_argument("--runs", type=int, default=5, help="of each [5]")
     parser.add_argument("--dir", type=pathlib.Path, default=".", help="on the disk to use; takes up to 14 GB a build")
-    parser.add_argument("--cache", type=pathlib.Path, default=HERE / "../../target/peers", help="for Kafka's jars")
     options = parser.parse_args()
     if min(options.runs, options.seconds) <= 0 or not options.dir.is_dir():
         parser.error("all numbers are above 0, and --dir is a folder")
     with said_in_a_line():
-        jars = kafka_site.jars(options.cache.resolve(), kafka_site.VERSION) if options.kafka else None
-        runs = of_builds(options) | (of_kafka(jars, options) if jars else {})
+        runs = of_builds(options)
     rows = [[*key, *(Spread.of(list(it)).text(digits) for it, (_, digits) in zip(zip(*runs[key]), COLUMNS))]
             for key in sorted(runs, key=lambda key: list(CASES).index(key[0]))]
     print("\n".join(aligned([["", "", *(title for title, _ in COLUMNS)], *rows])))

@@ -33,7 +33,8 @@ pub struct StoreConfig {
     /// What the salts of files are drawn from. Real randomness in production: a salt that a
     /// client can guess would let it plant frames inside its records.
     pub seed: u64,
-    /// Bytes of synced entries kept in memory, over all groups.
+    /// Bytes of synced entries kept in memory, by all stores of the directory together. One may have what
+    /// others do not use, and gives it back within a tenth of a second: so long there may be more.
     pub tail_cache_bytes: usize,
     /// After how long without a read or a write a group's synced entries leave memory; `None`: only when
     /// others need the room. After a sixtieth of that it is [idle](crate::Event::Idle).
@@ -60,7 +61,7 @@ pub struct StoreConfig {
     /// that apart at least, so one may come later by as much.
     pub idle_push: Duration,
     /// Bytes of files that nobody needs any more, kept to become new ones; 0: none are. Not kept
-    /// while the file system is nearly full.
+    /// while the file system is nearly full. The stores of a directory have them in common, as many as the first one says.
     pub recycle_bytes: u64,
     /// By how many bytes at a time a file is cut down before it is unlinked, if it has twice as many and the store
     /// writes little. None is cut where `recycle_bytes` is 0. For a file whose pages sockets may have borrowed it is made a multiple

@@ -16,6 +16,7 @@ use crate::ids::{ClusterId, GroupId, Incarnation, NodeId};
 use crate::journal::image::{Copies, JournalImage, keep_newest, read};
 use crate::paths;
 use crate::storage::{Op, Preparation, Storage, StorageError};
+use crate::store::commons::Commons;
 
 /// The most shards that a data directory can have.
 pub const SHARDS_MAX: u32 = 1_024;
@@ -63,6 +64,7 @@ pub struct Directory {
     /// Units that are bad in one copy of a journal.
     mirrors: Vec<Mirror>,
     alarms: Vec<Alarm>,
+    pub(crate) commons: Commons,
 }
 
 /// A unit of the half that holds, to be made good in the copy in which it is bad.
@@ -184,6 +186,7 @@ impl Directory {
             promises_lost: false,
             mirrors: Vec::new(),
             alarms: Vec::new(),
+            commons: Commons::default(),
         };
         directory.list_root(io)?;
         directory.list_groups(io)?;

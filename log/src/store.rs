@@ -3,6 +3,7 @@
 mod again;
 mod append;
 mod bookmarks;
+pub(crate) mod commons;
 mod expiry;
 mod files;
 mod growth;
@@ -22,6 +23,7 @@ pub(crate) mod tail;
 mod unlinks;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_record::{BufferPool, Offset};
@@ -41,8 +43,9 @@ use crate::recovery::build::RecoveredGroup;
 use crate::recovery::driver::Owner;
 use crate::storage::{Completion, FileId, Op, Output, Storage, StorageError, Token};
 use bookmarks::Bookmarks;
+use commons::Commons;
 use expiry::Expiring;
-use pace::{Spaced, WriteTimes};
+use pace::Spaced;
 use readers::Readers;
 use reading::ReadJob;
 use repair::RepairJob;
@@ -66,6 +69,9 @@ use unlinks::Unlinks;
 ///
 /// A write or sync that fails is final: the store reports [`Event::Failed`] once and refuses
 /// everything from then on. A full file system is no failure: what is staged waits.
+///
+/// Stores that are opened on one [`Directory`](crate::Directory) give way to one another's writes, so all of them are
+/// to be given the time of one clock.
 #[derive(Debug)]
 pub struct Store<S> {
     storage: S,
@@ -75,7 +81,8 @@ pub struct Store<S> {
     align: usize,
     pool: BufferPool,
     salts: fastrand::Rng,
-    files: Box<dyn FileSource + Send>,
+    commons: Commons,
+    files: Arc<Mutex<dyn FileSource + Send>>,
     /// By hashes, since each write looks its group up several times. Boxed, since such a map has more
     /// places than groups.
     groups: FxHashMap<GroupId, Box<Group>>,
@@ -120,9 +127,6 @@ pub struct Store<S> {
     /// Groups whose next write waits for those to be fewer, each once.
     queued: VecDeque<queue::Queued>,
     write_rate: Rate,
-    write_times: WriteTimes,
-    /// When a write of a group was last begun.
-    wrote_at: Option<Duration>,
     /// Groups whose next file is being made, or whose file is growing.
     making: usize,
     /// Groups whose next file is to be zeroed further, in turn.
@@ -462,6 +466,9 @@ impl<S: Storage> Store<S> {
         self.try_again();
         self.push_idle_positions();
         self.expire_unused();
+        if self.tail.may_have_to_yield() {
+            self.trim_tail();
+        }
         self.drive_repairs();
         self.drive_scrub();
         self.unlink_next();
@@ -506,8 +513,9 @@ impl<S: Storage> Store<S> {
         let (repair, read) = (self.repair_deadline(), self.read_deadline());
         let (scrub, unlink) = (self.scrub_deadline(), self.unlinks.deadline());
         let (expiry, room) = (self.expiring.deadline(), self.room_deadline());
+        let cache = self.tail.next_look(self.now);
         let due = [
-            idle, waiting, refused, repair, read, scrub, unlink, expiry, room,
+            idle, waiting, refused, repair, read, scrub, unlink, expiry, room, cache,
         ];
         due.into_iter().flatten().min()
     }

@@ -4,6 +4,7 @@
 
 mod common;
 
+mod commons;
 mod corruption;
 mod crash;
 mod crash_images;

@@ -649,16 +649,15 @@ fn open_store(
     groups: &[highwater_log::GroupId],
 ) -> Result<(Store<RealStorage>, Recovered), StartError> {
     let config = &common.config;
-    let per_shard = |bytes: u64| usize::try_from(bytes / u64::from(shards)).unwrap_or(usize::MAX);
     let settings = StoreConfig {
         shard: u32::from(id.0),
         seed: getrandom::u64().map_err(|error| StartError::System(error.to_string()))?,
-        tail_cache_bytes: per_shard(config.limits.tail_cache()),
+        tail_cache_bytes: usize::try_from(config.limits.tail_cache()).unwrap_or(usize::MAX),
         tail_cache_idle: config.limits.release_after(),
         map_sealed: config.node.map_sealed,
         open_files_max: sealed_files_max(open_files_max(), shards),
         replay_bytes_per_second: config.node.replay_bytes_per_second,
-        recycle_bytes: config.node.recycle_bytes / u64::from(shards),
+        recycle_bytes: config.node.recycle_bytes,
         scrub_bytes_per_second: config
             .node
             .scrub_bytes_per_second

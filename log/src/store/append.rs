@@ -73,7 +73,7 @@ impl<S: Storage> Store<S> {
         let written = u64::try_from(write.bytes()).expect("at most 100 MiB");
         self.counters.written_bytes += written;
         self.write_rate.add(self.now, written);
-        self.wrote_at = Some(self.now);
+        self.commons.disk().note_write(self.now, written);
         self.counters.written_entries += write.entries;
         self.counters.files_begun += u64::from(write.begin.is_some());
         let most = &mut self.counters.entries_per_write_max;
@@ -174,7 +174,8 @@ impl<S: Storage> Store<S> {
     ) {
         self.writes_in_flight -= 1;
         self.large_bytes_in_flight -= self.large_bytes(bytes);
-        self.write_times.add(self.now, self.now - begun);
+        let took = self.now - begun;
+        self.commons.disk().write_times.add(self.now, took);
         self.dirty.insert(group);
         match result {
             Ok(_) => self.write_is_durable(group),
@@ -248,7 +249,7 @@ impl<S: Storage> Store<S> {
     }
 
     /// Evicts synced entries until the cache is within its size.
-    fn trim_tail(&mut self) {
+    pub(super) fn trim_tail(&mut self) {
         while let Some(kept) = self.tail.surplus() {
             self.evict(kept);
         }
@@ -266,7 +267,7 @@ impl<S: Storage> Store<S> {
         }
     }
 
-    fn evict(&mut self, kept: Kept) {
+    pub(super) fn evict(&mut self, kept: Kept) {
         if let Some(state) = self.groups.get_mut(&kept.group) {
             state.cache.evict_through(kept.through.min(state.synced));
             if state.cache.first().is_none() {

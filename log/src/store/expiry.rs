@@ -23,7 +23,7 @@ const LOOKS_PER_FLUSH_MAX: usize = 256;
 /// After what part of the time that it takes to expire a group shrinks: a second of a minute.
 const SHRINK_DIVISOR: u32 = 60;
 
-/// While a block for each group is no more than this part of the tail cache's size, all keep their
+/// While a block for each group is no more than this part of a store's share of the tail cache, all keep their
 /// [last one](crate::group::last_block): so little memory is not worth a read before a write.
 const LAST_BLOCKS_DIVISOR: usize = 16;
 
@@ -59,7 +59,7 @@ impl Expiring {
 }
 
 impl<S: Storage> Store<S> {
-    /// The [tail](super::tail) goes on counting what has expired, until its turn to leave comes.
+    /// The [tail](super::tail) goes on counting what has expired, until its turn to leave comes or all has.
     pub(super) fn expire_unused(&mut self) {
         let Some(after) = self.expiring.after else {
             return;
@@ -71,6 +71,10 @@ impl<S: Storage> Store<S> {
             let (_, group) = self.expiring.looks.pop_first().expect("one is due");
             if let Some(next) = self.look_at_use(group, after) {
                 self.expiring.looks.insert((next, group));
+            } else if self.expiring.looks.is_empty() {
+                while let Some(kept) = self.tail.pop() {
+                    self.evict(kept);
+                }
             }
         }
     }
@@ -78,7 +82,7 @@ impl<S: Storage> Store<S> {
     /// Takes the steps that are due, and gives the time of the next.
     fn look_at_use(&mut self, group: GroupId, after: Duration) -> Option<Duration> {
         let are_many =
-            self.groups.len() > self.config.tail_cache_bytes / LAST_BLOCKS_DIVISOR / self.align;
+            self.groups.len() > self.tail.even_share() / LAST_BLOCKS_DIVISOR / self.align;
         let state = self.groups.get_mut(&group)?;
         let used_at = state.idle_since.max(state.read_at.unwrap_or_default());
         let shrinks_at = used_at + after / SHRINK_DIVISOR;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_record::Buffer;
 
 use super::again::pause_after;
+use super::commons::lock;
 use super::open::first_frame;
 use super::shrinking::goes_in_pieces;
 use super::{Action, Store};
@@ -124,7 +125,7 @@ impl<S: Storage> Store<S> {
         let most = segment_bytes.min(share);
         let size = next_size(before, most, u64::from(first_frame), room, align);
         let active = state.active.as_ref();
-        let source = self.files.source(&Want {
+        let source = lock(&self.files).source(&Want {
             size,
             least: u64::from(first_frame) + room,
             most: segment_bytes,
@@ -445,7 +446,7 @@ impl<S: Storage> Store<S> {
         let Some(sequence) = next else { return };
         state.unlinking = true;
         let spare = state.spares.remove(&sequence);
-        let is_kept = |it: &Spare| !it.may_be_lent && self.files.wants(it.len);
+        let is_kept = |it: &Spare| !it.may_be_lent && lock(&self.files).wants(it.len);
         state.leaving = spare.filter(|it| is_kept(it) || goes_in_pieces(&self.config, it));
         let step = match state.leaving {
             Some(spare) if is_kept(&spare) => UnlinkStep::Spare(spare),
@@ -525,7 +526,7 @@ impl<S: Storage> Store<S> {
                 if let Some(spare) = state.leaving.take() {
                     let surplus = match spare.may_be_lent {
                         true => vec![spare],
-                        false => self.files.keep(spare),
+                        false => lock(&self.files).keep(spare),
                     };
                     self.unlink_spares(&surplus);
                 }
@@ -670,13 +671,14 @@ impl<S: Storage> Store<S> {
     /// What is kept for later takes room that is needed now: old files, and those that idle groups
     /// would begin next.
     pub(super) fn make_room(&mut self) {
-        let spares = self.files.give_up();
+        let spares = lock(&self.files).give_up();
         self.unlink_spares(&spares);
         let made_at = self.room.made_at;
         if made_at.is_some_and(|at| self.now < at + ROOM_MADE_INTERVAL) {
             return;
         }
         self.room.made_at = Some(self.now);
+        self.commons.disk().short_at = Some(self.now);
         for state in self.groups.values_mut() {
             if state.give_up_next_file(self.now) {
                 self.dirty.insert(state.id);
@@ -814,7 +816,7 @@ impl<S: Storage> Store<S> {
             self.room.stale_at = self.now + lasts.clamp(ROOM_AGE_MIN, ROOM_AGE_MAX);
             let of_each = self.groups.values().map(|state| state.unwritten_bytes());
             self.room.unwritten = of_each.sum();
-            let spared = self.files.kept_bytes();
+            let spared = lock(&self.files).kept_bytes();
             if available < self.config.reserve_bytes.saturating_add(spared) {
                 self.make_room();
             }

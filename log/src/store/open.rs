@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 
 use super::bookmarks::Bookmarks;
 use super::expiry::Expiring;
-use super::pace::{Spaced, WriteTimes};
+use super::pace::Spaced;
 use super::readers::Readers;
 use super::scrub::Scrub;
 use super::tail::Tail;
@@ -26,7 +26,7 @@ use crate::group::Group;
 use crate::ids::GroupId;
 use crate::journal::{Journal, JournalOf, UnitWrite};
 use crate::paths;
-use crate::prepare::{Rate, RecycledFiles};
+use crate::prepare::Rate;
 use crate::recovery::build::{RecoveredGroup, blank_record, build_group, describe};
 use crate::recovery::driver::{
     GroupImage, Owner, read_groups, remove_group, sync_files, unlink_hidden,
@@ -43,6 +43,8 @@ impl<S: Storage> Store<S> {
     ///
     /// `pool` is where write buffers come from. Groups in the directory that no shard asks for
     /// are left alone: unknown is not garbage.
+    ///
+    /// The stores of a directory may be opened in any order, and at the same time.
     ///
     /// # Errors
     ///
@@ -111,8 +113,9 @@ impl<S: Storage> Store<S> {
             owner: Owner::of(directory),
             align,
             pool,
-            files: Box::new(RecycledFiles::new(config.recycle_bytes)),
-            tail: Tail::new(config.tail_cache_bytes),
+            commons: directory.commons.clone(),
+            files: directory.commons.files(config.recycle_bytes),
+            tail: Tail::new(config.tail_cache_bytes, &directory.commons.cached),
             expiring: Expiring::new(config.tail_cache_idle),
             config,
             groups,
@@ -141,8 +144,6 @@ impl<S: Storage> Store<S> {
             large_bytes_in_flight: 0,
             queued: VecDeque::new(),
             write_rate: Rate::default(),
-            write_times: WriteTimes::default(),
-            wrote_at: None,
             making: 0,
             to_zero: VecDeque::new(),
             zeroing: false,

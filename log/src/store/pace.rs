@@ -3,8 +3,8 @@
 //! A consumer far behind takes all that disk and processors have, and each synced write queues behind
 //! it. A fixed quota would be wrong for all disks but one. So, as LEDBAT (RFC 6817) does with a link,
 //! the fastest write of late stands for an empty queue, and reads are spaced by how much longer writes
-//! take on average. While writes are even, nothing waits; shards and nodes that share a disk see one
-//! another's reads in their own writes.
+//! take on average. While writes are even, nothing waits; the writes of all
+//! shards count, and nodes that share a disk see one another's reads in their own writes.
 //!
 //! Writes may be slow for reasons of their own. So there is a rate below which reads are never held, and
 //! it is well above that of writes: who is behind can catch up.

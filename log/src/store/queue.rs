@@ -90,7 +90,7 @@ impl<S: Storage> Store<S> {
 
     fn disk_takes_more(&self) -> bool {
         let at_once = self.config.writes_at_once.get();
-        let more = || self.write_times.fastest() * at_once;
+        let more = || self.commons.disk().write_times.fastest() * at_once;
         self.writes_in_flight < at_once || SHORT_WRITE * self.writes_in_flight < more()
     }
 

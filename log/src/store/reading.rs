@@ -197,8 +197,8 @@ impl<S: Storage> Store<S> {
             return Duration::ZERO;
         }
         let least = self.config.replay_bytes_per_second;
-        self.write_times
-            .spacing(least, self.write_rate.at(self.now))
+        let written = self.write_rate.at(self.now);
+        self.commons.disk().write_times.spacing(least, written)
     }
 
     /// When the next [read in turn](Store::read_in_turn) is due, if one waits. It is part of
@@ -293,7 +293,8 @@ impl<S: Storage> Store<S> {
     }
 
     fn wrote_within(&self, time: Duration) -> bool {
-        self.wrote_at.is_some_and(|at| self.now < at + time)
+        let wrote_at = self.commons.disk().wrote_at;
+        wrote_at.is_some_and(|at| self.now < at + time)
     }
 
     fn segment_of_job(&mut self, job: &ReadJob) -> Option<&mut Segment> {

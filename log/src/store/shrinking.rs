@@ -63,7 +63,7 @@ impl<S: Storage> Store<S> {
         hurries: bool,
     ) {
         let spare = shrinking.spare;
-        let written = self.counters.written_bytes - self.unlinks.made_up_for;
+        let written = self.commons.disk().to_make_up_for;
         let owed = if hurries {
             u64::MAX
         } else {
@@ -71,7 +71,7 @@ impl<S: Storage> Store<S> {
         };
         let op = match shrinking.step {
             Step::Unprotect | Step::Open if owed >= spare.len => {
-                self.unlinks.made_up_for += written.min(spare.len / FREED_FOR_EACH);
+                self.note_freed(spare.len);
                 return self.submit(Action::Spare(SpareStep::Unlink(spare)), Op::Unlink { path });
             }
             Step::Unprotect => Op::Protect {
@@ -82,12 +82,17 @@ impl<S: Storage> Store<S> {
             Step::Cut { file, len: before } => {
                 let piece = self.piece_bytes(&spare);
                 let len = before.saturating_sub(owed.max(1)) / piece * piece;
-                self.unlinks.made_up_for += written.min((before - len) / FREED_FOR_EACH);
+                self.note_freed(before - len);
                 shrinking.step = Step::Cut { file, len };
                 Op::Truncate { file, len }
             }
         };
         self.submit(Action::Shrink(shrinking), op);
+    }
+
+    fn note_freed(&self, bytes: u64) {
+        let mut disk = self.commons.disk();
+        disk.to_make_up_for = disk.to_make_up_for.saturating_sub(bytes / FREED_FOR_EACH);
     }
 
     pub(super) fn shrink_completed(

@@ -28,8 +28,8 @@ pub(super) struct Unlinks {
     /// When the one that is under way was begun.
     begun_at: Option<Duration>,
     rests_until: Duration,
-    /// Up to which of the store's written bytes [cuts](super::shrinking) have made up for them, or nothing waited here.
-    pub(super) made_up_for: u64,
+    /// Whether it is among those that are [unlinking](super::commons::DiskUse::unlinking).
+    is_counted: bool,
 }
 
 impl Unlinks {
@@ -45,10 +45,11 @@ impl Unlinks {
         next
     }
 
-    fn ended(&mut self, now: Duration) {
+    /// It rests for the turns of the other `stores` that unlink, too.
+    fn ended(&mut self, now: Duration, stores: u32) {
         let begun_at = self.begun_at.take();
         let begun_at = begun_at.expect("only `next` begins one, and it ends once");
-        let rests_until = now + now.saturating_sub(begun_at) * REST;
+        let rests_until = now + now.saturating_sub(begun_at) * ((1 + REST) * stores - 1);
         self.rests_until = self.rests_until.max(rests_until);
     }
 
@@ -69,9 +70,6 @@ impl Unlinks {
 impl<S: Storage> Store<S> {
     /// Unlinks a file when its turn comes; one that somebody waits for before all others.
     pub(super) fn unlink_in_turn(&mut self, action: Action, path: String, urgent: bool) {
-        if self.unlinks.others.is_empty() && self.unlinks.begun_at.is_none() {
-            self.unlinks.made_up_for = self.counters.written_bytes;
-        }
         let queue = match urgent {
             true => &mut self.unlinks.urgent,
             false => &mut self.unlinks.others,
@@ -88,12 +86,12 @@ impl<S: Storage> Store<S> {
     }
 
     pub(super) fn unlink_next(&mut self) {
-        if self.unlinks.urgent.is_empty() && self.unlinks.others.is_empty() {
+        let waits = !self.unlinks.urgent.is_empty() || !self.unlinks.others.is_empty();
+        self.count_as_unlinking(waits || self.unlinks.begun_at.is_some());
+        if !waits {
             return;
         }
-        let lately = |at: Option<Duration>, time| at.is_some_and(|at| self.now < at + time);
-        let room_is_short = lately(self.room.made_at, ROOM_MADE_INTERVAL * 2);
-        let hurries = room_is_short || !lately(self.wrote_at, WRITES_GO_ON);
+        let hurries = self.hurries();
         match self.unlinks.next(self.now, hurries) {
             Some((Action::Shrink(shrinking), path)) => self.shrink_step(shrinking, path, hurries),
             Some((action @ Action::Unlink(_, UnlinkStep::SetAside(spare)), from)) => {
@@ -105,6 +103,27 @@ impl<S: Storage> Store<S> {
         }
     }
 
+    /// Whether room is short, or nobody writes.
+    fn hurries(&self) -> bool {
+        let lately = |at: Option<Duration>, time| at.is_some_and(|at| self.now < at + time);
+        let disk = self.commons.disk();
+        lately(disk.short_at, ROOM_MADE_INTERVAL * 2) || !lately(disk.wrote_at, WRITES_GO_ON)
+    }
+
+    fn count_as_unlinking(&mut self, is: bool) {
+        if std::mem::replace(&mut self.unlinks.is_counted, is) == is {
+            return;
+        }
+        let mut disk = self.commons.disk();
+        match is {
+            true => disk.unlinking += 1,
+            false => disk.unlinking -= 1,
+        }
+        if disk.unlinking == 0 {
+            disk.to_make_up_for = 0;
+        }
+    }
+
     /// A step has ended, and the same file's next one is the first after the pause.
     pub(super) fn unlink_goes_on(&mut self, action: Action, path: String) {
         self.unlinks.others.push_front((action, path));
@@ -112,7 +131,7 @@ impl<S: Storage> Store<S> {
     }
 
     pub(super) fn unlink_ended(&mut self) {
-        self.unlinks.ended(self.now);
+        self.unlinks.ended(self.now, self.commons.disk().unlinking);
         self.unlink_next();
     }
 }
@@ -142,13 +161,13 @@ mod tests {
         assert_eq!(next(&mut unlinks, MS, false).as_deref(), Some("0"));
         assert_eq!(next(&mut unlinks, MS, true), None, "one at a time");
         assert_eq!(unlinks.deadline(), None);
-        unlinks.ended(3 * MS);
+        unlinks.ended(3 * MS, 1);
         assert_eq!(next(&mut unlinks, 8 * MS, false), None);
         assert_eq!(unlinks.deadline(), Some(9 * MS));
         assert_eq!(next(&mut unlinks, 9 * MS, false).as_deref(), Some("1"));
-        unlinks.ended(10 * MS);
+        unlinks.ended(10 * MS, 1);
         assert_eq!(next(&mut unlinks, 10 * MS, true).as_deref(), Some("2"));
-        unlinks.ended(11 * MS);
+        unlinks.ended(11 * MS, 1);
         assert_eq!(unlinks.deadline(), None);
     }
 
@@ -158,7 +177,7 @@ mod tests {
         unlinks.rests_until = 9 * MS;
         unlinks.urgent.push_back((Action::Forget, "cut".to_owned()));
         assert_eq!(next(&mut unlinks, MS, false).as_deref(), Some("cut"));
-        unlinks.ended(2 * MS);
+        unlinks.ended(2 * MS, 1);
         assert_eq!(next(&mut unlinks, 8 * MS, false), None);
         assert_eq!(next(&mut unlinks, 9 * MS, false).as_deref(), Some("0"));
     }

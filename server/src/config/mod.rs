@@ -19,6 +19,10 @@ use serde::{Deserialize, Serialize};
 pub use layers::{Layers, Origin};
 pub use options::{OPTIONS, OptionDoc, reference_page};
 
+/// The most shards that a node has unless it is told. All links end on the first one's thread, which bounds what
+/// more can bring (`docs/performance.md`, "More than one shard"); and an outbox has room for the windows of so many.
+const CHOSEN_SHARDS_MAX: u16 = 4;
+
 /// Everything a node is told from outside.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -349,11 +353,13 @@ impl Config {
     }
 
     /// The number of shards to run: as configured, else one up to two cores, then one per core
-    /// but one.
+    /// but one, up to four.
     #[must_use]
     pub fn shard_count(&self, cores: usize) -> u16 {
         match self.node.shards {
-            0 => u16::try_from(cores.saturating_sub(1).max(1)).unwrap_or(u16::MAX),
+            0 => u16::try_from(cores.saturating_sub(1))
+                .unwrap_or(u16::MAX)
+                .clamp(1, CHOSEN_SHARDS_MAX),
             shards => shards,
         }
     }
@@ -508,10 +514,10 @@ mod tests {
     }
 
     #[test]
-    fn one_shard_up_to_two_cores_then_all_but_one() {
+    fn one_shard_up_to_two_cores_then_all_but_one_up_to_four() {
         let config = Config::default();
-        let shards = [1, 2, 3, 8].map(|cores| config.shard_count(cores));
-        assert_eq!(shards, [1, 1, 2, 7]);
+        let shards = [1, 2, 3, 5, 384].map(|cores| config.shard_count(cores));
+        assert_eq!(shards, [1, 1, 2, 4, 4]);
     }
 
     #[test]

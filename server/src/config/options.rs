@@ -39,7 +39,8 @@ pub const OPTIONS: &[OptionDoc] = &[
     OptionDoc {
         key: "node.shards",
         text: "Threads that each own a part of the partitions and their sockets. 0: one up to \
-               two cores, then one per core but one. At most 256.",
+               two cores, then one per core but one, up to four. With more, give each 64 MiB of \
+               `limits.memory_bytes`. At most 256.",
     },
     OptionDoc {
         key: "node.storage",

@@ -1,5 +1,7 @@
 //! Starting a node: what is checked before threads exist, then a thread a shard.
 
+mod gate;
+
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
@@ -8,7 +10,7 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -56,6 +58,7 @@ use crate::setup::members_sum;
 use crate::shares::Shares;
 use crate::thread::{Clock, Ended, Parts, Thread};
 use crate::wall_clock;
+use gate::Gate;
 
 /// How long a directory that is locked is tried again: a killed process keeps its lock until
 /// its last writes have ended.
@@ -173,6 +176,10 @@ pub(crate) struct Common {
 }
 
 impl Common {
+    fn shards(&self) -> u16 {
+        u16::try_from(self.mailboxes.len()).expect("shards are counted in u16")
+    }
+
     /// A shard has taken its last turn. Its callers wake when their mail is dropped, and must find the reason then.
     fn handle_end(&self, shard: ShardId, ended: Ended) {
         match ended {
@@ -242,28 +249,18 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
         kafka,
         metrics,
     });
-    let mut threads = Vec::new();
     let mut scrapes = Some(scrapes);
-    for (number, clients) in sockets.into_iter().enumerate() {
-        let shard = ShardId(u16::try_from(number).expect("shards are counted in u16"));
-        let metrics = scrapes.take();
-        let data = data.clone();
-        match spawn(
-            &common,
-            shard,
-            Claims {
-                clients,
-                metrics,
-                data,
-            },
-        ) {
-            Ok(thread) => threads.push(thread),
-            Err(error) => {
-                stop_all(&common, threads);
-                return Err(error);
-            }
-        }
-    }
+    let claims = sockets.into_iter().map(|clients| Claims {
+        clients,
+        metrics: scrapes.take(),
+        data: data.clone(),
+    });
+    let lives = claims.zip(0..).map(|(claims, number)| {
+        let common = common.clone();
+        move |gate| run(&common, ShardId(number), claims, &gate)
+    });
+    let abort = || common.tell_all(|| Mail::Abort);
+    let threads = gate::start(lives, recoveries_at_once(budget), abort)?;
     Ok(Running { common, threads })
 }
 
@@ -303,11 +300,14 @@ fn open_files_max() -> usize {
     })
 }
 
-fn stop_all(common: &Common, threads: Vec<JoinHandle<()>>) {
-    common.tell_all(|| Mail::Abort);
-    for thread in threads {
-        let _ = thread.join();
-    }
+/// How many shards read their files at a time. A start waits neither for memory nor for descriptors, so each is to
+/// have several times what it needs.
+fn recoveries_at_once(memory_bytes: usize) -> usize {
+    const BYTES_EACH: usize = 64 << 20;
+    const FILES_EACH: usize = 256;
+    (memory_bytes / BYTES_EACH)
+        .min(open_files_max() / FILES_EACH)
+        .max(1)
 }
 
 /// What a shard holds of the machine, and leaves to the node's next life when its thread ends.
@@ -402,58 +402,31 @@ fn incarnation(text: &str) -> Result<Incarnation, StartError> {
         .map_err(|error| StartError::Membership(format!("`cluster.nodes`: {error}")))
 }
 
-fn spawn(
-    common: &Arc<Common>,
-    shard: ShardId,
-    claims: Claims,
-) -> Result<JoinHandle<()>, StartError> {
-    let (ready, started) = mpsc::channel();
-    let common = common.clone();
-    let thread = std::thread::Builder::new()
-        .name(format!("shard-{}", shard.0))
-        .spawn(move || run(&common, shard, claims, &ready))
-        .map_err(|error| StartError::System(format!("cannot start a thread: {error}")))?;
-    match started.recv() {
-        Ok(Ok(())) => Ok(thread),
-        Ok(Err(error)) => {
-            let _ = thread.join();
-            Err(error)
-        }
-        Err(_) => {
-            let _ = thread.join();
-            Err(StartError::System(
-                "a shard panicked at its start".to_owned(),
-            ))
-        }
-    }
-}
-
 /// After how many tasks the runtime looks for events again, and gives the shard its turn. One of the tasks
 /// drives all of QUIC, half a MiB at a time: with tokio's 61 a write may long be done before the group's
 /// next one is handed to the disk.
 const EVENT_INTERVAL: u32 = 4;
 
 /// The whole life of a shard's thread.
-fn run(
-    common: &Arc<Common>,
-    shard: ShardId,
-    claims: Claims,
-    ready: &mpsc::Sender<Result<(), StartError>>,
-) {
+fn run(common: &Arc<Common>, shard: ShardId, claims: Claims, gate: &Gate) {
+    let log = match recover(common, shard, &claims) {
+        Ok(log) => log,
+        Err(error) => return gate.fail(error),
+    };
+    if !gate.wait_for_all() {
+        return;
+    }
     let runtime = match runtime::Builder::new_current_thread()
         .enable_all()
         .event_interval(EVENT_INTERVAL)
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => {
-            let _ = ready.send(Err(StartError::System(error.to_string())));
-            return;
-        }
+        Err(error) => return gate.fail(StartError::System(error.to_string())),
     };
     let tasks = LocalSet::new();
     tasks.block_on(&runtime, async {
-        let opened = open_shard(common, shard, claims);
+        let opened = open_shard(common, shard, claims, log);
         let Opened {
             thread,
             acceptor,
@@ -462,10 +435,7 @@ fn run(
             disk,
         } = match opened {
             Ok(opened) => opened,
-            Err(error) => {
-                let _ = ready.send(Err(error));
-                return;
-            }
+            Err(error) => return gate.fail(error),
         };
         let mut accepting = vec![tokio::task::spawn_local(thread.clone().accept(acceptor))];
         if let Some(listener) = listener {
@@ -486,7 +456,7 @@ fn run(
                 accepting.push(tokio::task::spawn_local(released));
             }
         }
-        let _ = ready.send(Ok(()));
+        gate.pass();
         // What a panic leaves of the shard gets no further turn.
         let driven = AssertUnwindSafe(thread.clone().drive(disk))
             .catch_unwind()
@@ -525,7 +495,10 @@ struct Opened {
     disk: OwnedFd,
 }
 
-fn open_shard(common: &Arc<Common>, id: ShardId, claims: Claims) -> Result<Opened, StartError> {
+/// A shard's store, and what was found in it.
+type Log = (Store<RealStorage>, Recovered);
+
+fn recover(common: &Common, id: ShardId, claims: &Claims) -> Result<Log, StartError> {
     let config = &common.config;
     let (storage, why_not) = open_storage(common, claims.data.clone())?;
     if id.0 == 0 {
@@ -540,12 +513,21 @@ fn open_shard(common: &Arc<Common>, id: ShardId, claims: Claims) -> Result<Opene
             );
         }
     }
-    let disk = storage.event_fd().try_clone_to_owned();
-    let disk = disk.map_err(|error| StartError::System(error.to_string()))?;
-    let shards = u16::try_from(common.mailboxes.len()).expect("shards are counted in u16");
-    let groups = groups_of(&common.directory, id, shards);
-    let (store, recovered) = open_store(common, id, shards, storage, &groups)?;
+    let groups = groups_of(&common.directory, id, common.shards());
+    let (store, recovered) = open_store(common, id, common.shards(), storage, &groups)?;
     report(&recovered);
+    Ok((store, recovered))
+}
+
+fn open_shard(
+    common: &Common,
+    id: ShardId,
+    claims: Claims,
+    (store, recovered): Log,
+) -> Result<Opened, StartError> {
+    let (config, shards) = (&common.config, common.shards());
+    let disk = store.storage().event_fd().try_clone_to_owned();
+    let disk = disk.map_err(|error| StartError::System(error.to_string()))?;
     let desk = Desk::new(kafka_config(common, id));
     let service = KafkaService::new(desk, common.pool.budget().clone(), shards);
     let shard = Shard::open(
@@ -647,7 +629,7 @@ fn open_store(
     shards: u16,
     storage: RealStorage,
     groups: &[highwater_log::GroupId],
-) -> Result<(Store<RealStorage>, Recovered), StartError> {
+) -> Result<Log, StartError> {
     let config = &common.config;
     let settings = StoreConfig {
         shard: u32::from(id.0),

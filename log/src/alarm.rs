@@ -62,6 +62,9 @@ pub enum Damage {
     /// A footer. The file is read frame by frame, and sealed again.
     #[error("the footer is bad")]
     Footer,
+    /// The header of a frame that a read had to pass; of which entry is not known.
+    #[error("the header of a frame is bad")]
+    Header,
     /// A block of a sealed file.
     #[error("a block of a sealed file is bad")]
     Block,

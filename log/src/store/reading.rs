@@ -152,7 +152,7 @@ impl<S: Storage> Store<S> {
         let state = self.groups.get_mut(&group).filter(|it| !it.dropping);
         let state = state.ok_or(ReadError::UnknownGroup(group))?;
         let from = wanted.from;
-        check_range(state, from)?;
+        check_range(state, wanted)?;
         state.read_at = Some(self.now);
         self.expiring.watch(state, self.now);
         if let Some(entries) = state.cache.read(from, wanted.max_bytes) {
@@ -403,6 +403,7 @@ impl<S: Storage> Store<S> {
             last: segment.last().min(state.synced),
             position: job.position,
             bad_at: job.bad_at,
+            passed_bad_at: None,
         };
         let parsed = match job.goal {
             Goal::Entries(ref mut wanted) => {
@@ -417,10 +418,13 @@ impl<S: Storage> Store<S> {
         let position = walk.position;
         job.bad_at = walk.bad_at;
         let bad_at = walk.bad_at.unwrap_or(position);
+        if let Some(position) = walk.passed_bad_at {
+            self.suspect_header(job, position);
+        }
         match parsed {
             Walked::Entries(entries) => {
                 // Which entry holds an offset was not known when the read began.
-                if let Some(first) = state.hole_at(entries[0].id.index) {
+                if let Some(first) = self.groups[&job.group].hole_at(entries[0].id.index) {
                     return Parsed::Done(Err(ReadError::Quarantined { first }));
                 }
                 self.count_read(job, &entries);
@@ -466,14 +470,11 @@ impl<S: Storage> Store<S> {
         if let Some(first) = self.groups[&job.group].hole_at(index) {
             return Parsed::Done(Err(ReadError::Quarantined { first }));
         }
-        self.alarm(Alarm {
-            group: Some(job.group),
-            path: paths::segment(job.group, job.sequence),
-            offset: position,
-            damage: Damage::Frame { index },
-        });
-        if let Some(state) = self.groups.get_mut(&job.group) {
+        if index == LogIndex::ZERO {
+            self.suspect_header(job, position);
+        } else if let Some(state) = self.groups.get_mut(&job.group) {
             state.note_hole(index);
+            self.alarm(job.alarm(position, Damage::Frame { index }));
             self.journal.stage(job.group, None);
             self.note_damaged(job.group);
         }
@@ -481,6 +482,17 @@ impl<S: Storage> Store<S> {
             index,
             reason: "its frame does not verify".to_owned(),
         }))
+    }
+
+    /// A header does not hold, and so does not say whose it was. A repair finds that out, unless one is due anyway.
+    fn suspect_header(&mut self, job: &ReadJob, position: u64) {
+        if let Some(state) = self.groups.get_mut(&job.group)
+            && !state.has_hole_in(job.sequence)
+            && state.suspects.insert(job.sequence)
+        {
+            self.alarm(job.alarm(position, Damage::Header));
+            self.note_damaged(job.group);
+        }
     }
 
     /// A sector that the disk refuses stops whoever has to pass it, and the scrubber may be days away.
@@ -505,12 +517,7 @@ impl<S: Storage> Store<S> {
     fn missed(&mut self, job: &ReadJob) -> ReadError {
         let state = self.groups.get_mut(&job.group);
         if state.is_some_and(|state| state.suspects.insert(job.sequence)) {
-            self.alarm(Alarm {
-                group: Some(job.group),
-                path: paths::segment(job.group, job.sequence),
-                offset: 0,
-                damage: Damage::Gone,
-            });
+            self.alarm(job.alarm(0, Damage::Gone));
         }
         ReadError::Damaged {
             index: walk_index(job),
@@ -628,7 +635,7 @@ fn is_open(segment: &Segment) -> bool {
 }
 
 /// Refuses what the log does not hold.
-fn check_range(state: &Group, from: LogIndex) -> Result<(), ReadError> {
+fn check_range(state: &Group, Wanted { from, offset, .. }: Wanted) -> Result<(), ReadError> {
     if from <= state.start.before.index {
         return Err(ReadError::BelowStart {
             start: state.start.first(),
@@ -642,9 +649,22 @@ fn check_range(state: &Group, from: LogIndex) -> Result<(), ReadError> {
         });
     }
     match state.hole_at(from) {
+        Some(_) if offset.is_some() && is_way_past_hole(state, from) => Ok(()),
         Some(first) => Err(ReadError::Quarantined { first }),
         None => Ok(()),
     }
+}
+
+/// Whether entries behind a hole are found from this point of a file's index, which lies in it.
+fn is_way_past_hole(state: &Group, point: LogIndex) -> bool {
+    let hole = state.holes.iter().find(|&&(_, last)| point <= last);
+    let (Some(&(_, last)), Some(segment)) = (hole, state.segment_of(point)) else {
+        return false;
+    };
+    let way = segment.points.for_index(last.next());
+    last < segment.last()
+        && way.is_some_and(|it| it.index == point)
+        && state.cache.get(point).is_none()
 }
 
 fn new_job(
@@ -709,6 +729,15 @@ impl ReadJob {
         let is_repeated = self.point == segment.furthest_read && segment.mapping.is_none();
         segment.written_end >= LARGE_FILE_BYTES
             && (self.point > segment.furthest_read || is_repeated)
+    }
+
+    fn alarm(&self, offset: u64, damage: Damage) -> Alarm {
+        Alarm {
+            group: Some(self.group),
+            path: paths::segment(self.group, self.sequence),
+            offset,
+            damage,
+        }
     }
 
     fn opens_for_writing(&self) -> bool {

@@ -29,7 +29,44 @@ fn a_bad_entry_is_one_alarm_however_often_it_is_fetched() {
             assert!(node.fetch(GROUP, Offset(95), 1).is_err());
         }
         assert_eq!(node.consume(GROUP, 11).id.index, LogIndex(11));
-        assert_eq!(node.store.counters().alarms, 1);
+        assert_eq!(node.store.counters().alarms, 2, "one is of the third");
+    }
+}
+
+#[test]
+fn a_bad_header_on_the_way_is_one_alarm_and_has_its_file_repaired() {
+    for by_time in [false, true] {
+        let (mut node, disk) = running(&one_file());
+        rot(&disk, 1, Rot::Header);
+        for _ in 0..3 {
+            match by_time {
+                true => drop(
+                    node.store
+                        .offset_for_timestamp(GROUP, 0, highwater_log::Ticket(0)),
+                ),
+                false => drop(node.consume(GROUP, 10)),
+            }
+            node.settle();
+        }
+        let counters = node.store.counters();
+        assert_eq!((counters.alarms, counters.repairs_begun), (1, 1));
+    }
+}
+
+#[test]
+fn a_known_hole_is_not_served_and_hides_nothing_behind_it() {
+    // The first is a point of the file's index.
+    for (index, what) in [(1, Rot::Header), (1, Rot::Body), (4, Rot::Body)] {
+        let (mut node, disk) = running(&one_file());
+        let offset = Offset(10 * index - 5);
+        let (path, _) = place_of(&disk, index);
+        let good = disk.contents(&path).unwrap();
+        rot(&disk, index, what);
+        assert!(node.fetch(GROUP, offset, 1).is_err());
+        assert_eq!(node.consume(GROUP, 9).id.index, LogIndex(9));
+        // The bit flips back: such a disk is not believed.
+        disk.corrupt(&path, 0, &good).unwrap();
+        assert!(node.fetch(GROUP, offset, 1).is_err());
     }
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Walk<'a> {
     pub(super) position: u64,
     /// Where the first header was that does not hold, of those that may be of the entry that is wanted.
     pub(super) bad_at: Option<u64>,
+    /// The same of those that have turned out to be of earlier entries.
+    pub(super) passed_bad_at: Option<u64>,
 }
 
 /// Which entries a read is for. It moves on with the walk.
@@ -146,7 +148,8 @@ impl Walk<'_> {
         if (header.index != next && ahead.is_none()) || header.index > self.last {
             return Step::Bad;
         }
-        (wanted.from, self.bad_at) = (header.index, None);
+        wanted.from = header.index;
+        self.passed_bad_at = self.passed_bad_at.or(self.bad_at.take());
         let end = header.base_offset.advance(header.offset_span.into());
         if ahead.is_some_and(|offset| end <= offset) {
             wanted.from = header.index.next();

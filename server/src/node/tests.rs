@@ -113,6 +113,15 @@ const LITTLE_MEMORY: [(&str, &str); 2] = [
     ("limits.request_bytes", "2097152"),
 ];
 
+#[tokio::test]
+async fn a_topic_that_is_there_is_waited_for_as_it_is() {
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    node.ensure_topic("flights", 3, &[]).await.unwrap();
+    let again = timeout(PATIENCE, node.ensure_topic("flights", u32::MAX, &[]));
+    again.await.expect("there are three").unwrap();
+}
+
 /// Only its write frees what was appended, and that needs memory, too.
 #[tokio::test]
 async fn appends_beyond_the_budget_wait_or_are_refused_and_the_others_written() {

@@ -91,11 +91,11 @@ impl Node {
                 Err(error) => return Err(error),
             }
         }
-        for number in 0..partitions {
-            if let Some(located) = self.located(&partition(number)).await?
-                && self.hosts(&located)
-            {
-                self.opened(located.group).await?;
+        // One that was there may have any number.
+        let mut number = 0;
+        while let Some(located) = self.located(&partition(number)).await? {
+            if !self.hosts(&located) || self.opens_soon(located.group).await? {
+                number += 1;
             }
         }
         Ok(())
@@ -159,12 +159,15 @@ impl Node {
         located.replicas.iter().any(|node| node.0 == self.id())
     }
 
-    /// Waits until this node's replica of a group is open.
-    async fn opened(&self, group: GroupId) -> Result<(), NodeError> {
+    /// Waits a while for this node's replica of a group to be open. One that is deleted meanwhile never is.
+    async fn opens_soon(&self, group: GroupId) -> Result<bool, NodeError> {
         let (reply, answer) = oneshot::channel();
         let mail = Mail::AwaitReplica { group, reply };
         self.send(self.shard_of(group), mail).await?;
-        answer.await.map_err(|_| self.owner.gone())
+        match select(answer, pin!(self.pause(CREATE_RETRY))).await {
+            Either::Left((opened, _)) => opened.map(|()| true).map_err(|_| self.owner.gone()),
+            Either::Right((paused, _)) => paused.map(|()| false),
+        }
     }
 
     /// Waits by a shard's timer, since the caller's runtime may have none.

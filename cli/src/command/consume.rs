@@ -118,10 +118,10 @@ impl Arguments {
             let Some(record) = reading.next(&mut consumer, &mut ends).await? else {
                 continue;
             };
-            if ends.is_beyond(&record) {
+            if !ends.takes(&record) {
+                consumer.unassign(&record.partition);
                 continue;
             }
-            ends.saw(&record);
             reading.print(&record, &self.format, printer)?;
             left -= 1;
         }
@@ -191,21 +191,18 @@ impl Ends {
         self.0.as_ref().is_some_and(BTreeMap::is_empty)
     }
 
-    /// Whether a record came after the end.
-    fn is_beyond(&self, record: &ConsumedRecord) -> bool {
-        self.0.as_ref().is_some_and(|ends| {
-            ends.get(&record.partition)
-                .is_none_or(|end| record.offset >= *end)
-        })
-    }
-
-    fn saw(&mut self, record: &ConsumedRecord) {
-        if let Some(ends) = &mut self.0 {
-            let end = ends.get(&record.partition);
-            if end.is_some_and(|end| record.offset.next() >= *end) {
-                ends.remove(&record.partition);
-            }
+    /// Whether a record lies before its partition's end. The last one strikes that out, as does any behind it.
+    fn takes(&mut self, record: &ConsumedRecord) -> bool {
+        let Some(ends) = &mut self.0 else {
+            return true;
+        };
+        let Some(&end) = ends.get(&record.partition) else {
+            return false;
+        };
+        if record.offset.next() >= end {
+            ends.remove(&record.partition);
         }
+        record.offset < end
     }
 
     /// Strikes out what is read up to its end without a record there.
@@ -332,13 +329,13 @@ mod tests {
             headers: Vec::new(),
         };
         let mut ends = Ends(Some([(at(0), Offset(2)), (at(1), Offset(1))].into()));
-        ends.saw(&record(0, 0));
-        ends.saw(&record(1, 0));
+        assert!(ends.takes(&record(0, 0)) && ends.takes(&record(1, 0)));
         assert!(!ends.is_reached());
-        assert!(ends.is_beyond(&record(1, 1)), "that came after the start");
-        assert!(!ends.is_beyond(&record(0, 1)));
-        ends.saw(&record(0, 1));
-        assert!(ends.is_reached());
+        assert!(!ends.takes(&record(1, 1)), "that came after the start");
+        assert!(ends.takes(&record(0, 1)) && ends.is_reached());
+        // The last offset was a transaction's marker.
+        let mut ends = Ends(Some([(at(0), Offset(2))].into()));
+        assert!(!ends.takes(&record(0, 2)) && ends.is_reached());
         assert!(!Ends(None).is_reached());
     }
 }

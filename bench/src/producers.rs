@@ -182,7 +182,8 @@ impl Sending {
                 }
                 Some(schedule) => {
                     let intended = schedule.at(number);
-                    if intended > Instant::now() {
+                    // One of many producers may have its next turn long after the end.
+                    if intended > Instant::now() && intended < schedule.window.to {
                         collectors.hand_over().await;
                         pacer.until(intended).await?;
                     }

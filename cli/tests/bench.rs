@@ -521,3 +521,11 @@ fn a_sweep_raises_the_rate_to_the_highest_and_draws_it() {
             && html.contains(&format!("{rate} records/s"))
     );
 }
+
+/// The last one's first record would be due after 99 s.
+#[test]
+fn producers_do_not_wait_for_turns_behind_the_end() {
+    let load = "produce --rate 1 --producers 100 --seconds 1 --warm-up 0";
+    let printed = bench(&Dev::start(1, &[]), &load.split(' ').collect::<Vec<_>>());
+    assert_eq!(lines(&printed)[1]["kind"], "produce");
+}

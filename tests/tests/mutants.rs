@@ -57,7 +57,7 @@ macro_rules! found {
 // What is planted, where, and the seed that found it last.
 found! {
     a_produce_is_acknowledged_by_the_leader_alone: engine AckBeforeCommit Swarm 1,
-    what_was_appended_is_said_to_have_failed: engine DefiniteErrorAfterAppend Swarm 8,
+    what_was_appended_is_said_to_have_failed: engine DefiniteErrorAfterAppend Swarm 9,
     the_high_watermark_is_the_end: engine HighWatermarkIsEnd Swarm 4,
     consumers_see_what_is_not_committed: engine VisibleBeforeCommit Swarm 1,
     producers_are_not_rebuilt: engine ProducersNotRebuilt Swarm 3,
@@ -70,11 +70,11 @@ found! {
     the_groups_directory_is_not_synced: log GroupDirNotSynced Swarm 1,
     a_new_groups_directory_is_not_synced: log GroupsDirNotSynced Swarm 1,
     a_write_claims_itself: log WriteClaimsItself Swarm 31,
-    files_are_unlinked_too_early: log UnlinkBeforeBegin Swarm 84,
+    files_are_unlinked_too_early: log UnlinkBeforeBegin Swarm 241,
     a_file_is_begun_amid_zeros: log BegunAmidZeros Swarm 195,
     what_recovery_found_is_not_synced: log RecoveredNotSynced Swarm 17,
-    a_failed_write_counts: log FailedWriteCounts Swarm 25,
-    retired_files_go_newest_first: log RetiredNewestFirst Swarm 53,
+    a_failed_write_counts: log FailedWriteCounts Swarm 21,
+    retired_files_go_newest_first: log RetiredNewestFirst Swarm 14,
     retention_believes_a_clock_that_jumps: engine RetentionBelievesClock Swarm 29,
     a_start_believes_its_clock: engine StartBelievesClock Swarm 4,
 }

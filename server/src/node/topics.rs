@@ -58,7 +58,8 @@ impl Node {
 
     /// Sees to it that a topic is there: creates it if there is none of this name, and leaves an
     /// existing one as it is. When this returns, this node knows the topic and its own replicas
-    /// of it are open. What a service calls first, on every node and at every start.
+    /// of it are open, unless somebody has deleted it meanwhile. What a service calls first,
+    /// on every node and at every start.
     ///
     /// It waits for as long as the cluster has no majority, or fewer nodes than replicas, as when
     /// the others have not been started yet; drop the future to stop waiting.

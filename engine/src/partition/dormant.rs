@@ -6,7 +6,8 @@
 //! A service that runs on every node asks all replicas at the same moment, and their votes would split. So for a
 //! short while a replica that has heard of a campaign begins none, and of two that have crossed the preferred goes on.
 //!
-//! A group that was used sleeps after a start too, until its turn comes (`shard/elections.rs`).
+//! A group that was used sleeps after a start too, until its turn comes (`shard/elections.rs`). Its logs may differ, and
+//! the replica that is asked be unable to win: then those campaign at once who have to refuse it.
 
 use std::time::Duration;
 
@@ -100,20 +101,62 @@ impl Partition {
         }
     }
 
-    /// For the controller's group, which everybody wants: in a new cluster there is no leader to wait for.
-    pub(crate) fn wake_if_first<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        if self.raft.term() == Term::ZERO && self.rank(self.raft.node()) == 0 {
+    /// For the controller's group, which everybody wants. Should it have a leader, the pre-vote is refused.
+    /// In a new cluster the first replica is waited for.
+    pub(crate) fn wake_at_start<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        if self.raft.term() > Term::ZERO || self.rank(self.raft.node()) == 0 {
             self.wake(env);
         }
     }
 
-    /// Another replica asks for a pre-vote. Whether it is to be answered.
-    pub(super) fn hear_campaign(&mut self, now: Duration, from: NodeId) -> bool {
-        self.campaign_heard_at.get_or_insert(now);
-        let is_rival = self.raft.role() == RoleKind::PreCandidate
-            && self.raft.term() == Term::ZERO
-            && now < self.defers_until();
-        !is_rival || self.rank(from) < self.rank(self.raft.node())
+    /// Whether consensus is to be given this message. To it, one that is not was lost.
+    pub(super) fn heeds<S: Storage>(
+        &mut self,
+        store: &Store<S>,
+        now: Duration,
+        from: NodeId,
+        message: &Message,
+    ) -> bool {
+        match *message {
+            Message::PreVote { term, last } => {
+                self.campaign_heard_at.get_or_insert(now);
+                if self.is_ahead_of(term, last) && store.first_hole(self.group).is_none() {
+                    self.raft.campaign(now);
+                }
+                !self.is_rival(now, term, last) || self.gives_way_to(now, from, last)
+            }
+            Message::PreVoteReply { granted: true, .. } => {
+                !self.has_given_way || now >= self.defers_until()
+            }
+            _ => true,
+        }
+    }
+
+    /// Whether, after a start, it must refuse such a pre-vote and would be granted its own.
+    fn is_ahead_of(&self, term: Term, last: EntryId) -> bool {
+        let own = self.raft.last();
+        self.resumption.is_some()
+            && own.is_up_to_date_with(last)
+            && (own != last || term <= self.raft.term())
+    }
+
+    /// Whether such a pre-vote has crossed its own, and both might lead to an election.
+    fn is_rival(&self, now: Duration, term: Term, last: EntryId) -> bool {
+        self.raft.role() == RoleKind::PreCandidate
+            && now < self.defers_until()
+            && Some(term) == self.raft.term().next()
+            && last.is_up_to_date_with(self.raft.last())
+    }
+
+    /// Settles who of two goes on. Each can do so alone: a rival that was not started gives way to nobody.
+    fn gives_way_to(&mut self, now: Duration, rival: NodeId, last: EntryId) -> bool {
+        let gives_way = last != self.raft.last() || self.rank(rival) < self.rank(self.raft.node());
+        self.has_given_way |= gives_way;
+        if !self.has_given_way {
+            // The rival may have missed its question, or refused it while it still heard a leader.
+            self.raft.campaign_again(now);
+        }
+        gives_way
     }
 }
 
@@ -122,7 +165,11 @@ impl Partition {
     /// Has a replica that was just made wait for its turn. Not one that nobody has used, nor the controller's,
     /// nor an only one, which is a candidate already.
     pub(crate) fn line_up<S: Storage>(&mut self, store: &Store<S>) {
-        if self.is_dormant() || self.group == CONTROLLER || self.raft.role() != RoleKind::Follower {
+        if self.is_dormant() || self.raft.role() != RoleKind::Follower {
+            return;
+        }
+        if self.group == CONTROLLER {
+            self.resumption = Some(Resumption::Electing);
             return;
         }
         let rank = match store.first_hole(self.group) {

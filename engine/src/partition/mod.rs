@@ -191,6 +191,8 @@ pub(crate) struct Partition {
     backlog: Option<Box<Backlog>>,
     /// When it first heard another replica campaign: see [dormant].
     campaign_heard_at: Option<Duration>,
+    /// Whether a rival is to win, for a moment from then on.
+    has_given_way: bool,
     /// From a start until it knows of a leader.
     resumption: Option<Resumption>,
     candidacy: Candidacy,
@@ -247,6 +249,7 @@ impl Partition {
             giving_back: GivingBack::default(),
             backlog: None,
             campaign_heard_at: None,
+            has_given_way: false,
             resumption: None,
             candidacy: Candidacy::Open,
             written_at: None,
@@ -407,12 +410,7 @@ impl Partition {
             | Section::Supply { .. }
             | Section::Service { .. } => return,
         };
-        if matches!(message, consensus::Message::PreVote { .. })
-            && !self.hear_campaign(now.monotonic, from)
-        {
-            return;
-        }
-        if self.declines(store, &message) {
+        if !self.heeds(store, now.monotonic, from, &message) || self.declines(store, &message) {
             return;
         }
         let is_busy = self.is_disk_full

@@ -1,12 +1,12 @@
 //! Pre-votes that have come before their group.
 //!
-//! Nodes make a new topic's replicas each in its own time, and a client may ask the first of them at once.
+//! Nodes make their replicas each in its own time, for a new topic or after a start, and a client may ask the first of them at once.
 //! If the others dropped its pre-vote, the first record would wait for an election timeout. To consensus,
 //! one that is kept here was slow on its way.
 
 use std::collections::BTreeMap;
 
-use highwater_consensus::{EntryId, Message, NodeId, Session};
+use highwater_consensus::{Message, NodeId, Session};
 
 use crate::ops::GroupId;
 use crate::peer::Section;
@@ -14,7 +14,7 @@ use crate::peer::Section;
 /// For how many groups one is kept. The oldest groups give way: they may have been deleted.
 const GROUPS_MAX: usize = 1_024;
 
-/// The last pre-vote of a replica with an empty log, for each group that is not here.
+/// The last pre-vote for each group that is not here.
 #[derive(Debug, Default)]
 pub(super) struct EarlyPreVotes {
     by_group: BTreeMap<GroupId, (NodeId, Session, Section)>,
@@ -25,11 +25,7 @@ impl EarlyPreVotes {
     pub(super) fn keep(&mut self, from: NodeId, session: Session, section: Section) -> bool {
         let Section::Message {
             group,
-            message:
-                Message::PreVote {
-                    last: EntryId::ZERO,
-                    ..
-                },
+            message: Message::PreVote { .. },
         } = section
         else {
             return false;
@@ -49,7 +45,7 @@ impl EarlyPreVotes {
 
 #[cfg(test)]
 mod tests {
-    use highwater_consensus::Term;
+    use highwater_consensus::{EntryId, Term};
 
     use super::*;
 

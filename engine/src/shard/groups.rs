@@ -31,7 +31,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.service.handle_start(now, &mut self.ops);
         if let Some(spec) = self.config.controller.clone() {
             self.create_group(now, spec);
-            self.with_partition(now, CONTROLLER, Partition::wake_if_first);
+            self.with_partition(now, CONTROLLER, Partition::wake_at_start);
         }
         Ok(())
     }

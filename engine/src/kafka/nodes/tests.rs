@@ -19,6 +19,7 @@ use super::*;
 mod crowds;
 mod extremes;
 mod producers;
+mod returns;
 mod silence;
 mod topics;
 mod versions;

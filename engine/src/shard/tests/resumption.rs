@@ -83,6 +83,17 @@ fn who_is_asked_goes_ahead() {
 }
 
 #[test]
+fn who_is_asked_before_the_others_have_found_the_group_leads_as_soon_as_one_has() {
+    let mut cluster = used();
+    (1..=3).rev().for_each(|number| cluster.restart(number));
+    cluster.host_group(node(1), MIDDLE);
+    let asked = cluster.submit_to(1, MIDDLE, produce("b"));
+    cluster.host_group(node(2), MIDDLE);
+    at_once(&mut cluster);
+    assert_eq!(produced(cluster.answer(asked)), 1);
+}
+
+#[test]
 fn a_reader_of_all_has_them_elect_in_turn_and_a_writer_passes_it() {
     let mut cluster = used();
     restart(&mut cluster);
@@ -107,6 +118,47 @@ fn who_is_asked_and_cannot_win_wakes_the_others() {
     restart(&mut cluster);
     cluster.drop_appends(true);
     assert_eq!(sent_on_by(&mut cluster, 2), node(1));
+}
+
+/// As when nodes were stopped one after the other: the first has missed its successor's entry.
+#[test]
+fn those_who_refuse_the_one_that_is_asked_elect_without_a_timeout() {
+    for nodes in [3, 5] {
+        let mut cluster = used_by(nodes);
+        cluster.end(1);
+        cluster.run(5 * SECOND);
+        (1..=nodes).for_each(|number| cluster.restart(number));
+        cluster.mend(1);
+        cluster.host_everywhere(MIDDLE);
+        let asked = cluster.push_to(1, MIDDLE, produce("b"));
+        at_once(&mut cluster);
+        let Some(Err(OpError::NotLeader { leader, .. })) = cluster.answer(asked) else {
+            panic!("{nodes} nodes: {:?}", cluster.answer(asked));
+        };
+        assert_eq!(leader, Some(node(2)));
+    }
+}
+
+/// As by a service that follows its topic on every node.
+#[test]
+fn replicas_that_are_all_asked_at_the_same_time_do_not_split_their_votes() {
+    let mut cluster = used();
+    restart(&mut cluster);
+    let asked = [1, 2, 3].map(|number| cluster.push_to(number, MIDDLE, Op::Barrier));
+    at_once(&mut cluster);
+    assert!(matches!(cluster.answer(asked[0]), Some(Ok(_))));
+}
+
+#[test]
+fn who_goes_on_asks_again_a_rival_that_has_not_heard_it() {
+    let mut cluster = used();
+    restart(&mut cluster);
+    (2..=3).for_each(|number| cluster.cut(number));
+    let asked = cluster.submit_to(1, MIDDLE, produce("b"));
+    cluster.mend(2);
+    cluster.push_to(2, MIDDLE, Op::Barrier);
+    at_once(&mut cluster);
+    assert_eq!(produced(cluster.answer(asked)), 1);
 }
 
 #[test]

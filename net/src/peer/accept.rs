@@ -1,4 +1,4 @@
-//! The acceptor's side: greets those with lower ids, and refuses everybody else.
+//! The acceptor's side: greets those with lower ids, hears the calls of higher ones, and refuses everybody else.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -72,7 +72,11 @@ async fn greet(shared: &Arc<Shared>, incoming: Incoming) -> Result<(), RefusalRe
     let accepted = incoming.accept(&tls).await;
     let mut connection = accepted.map_err(|_| RefusalReason::Tls)?;
     match take_lane(shared, &mut connection).await {
-        Ok(taken) => {
+        Ok(None) => {
+            connection.close(Goodbye::SessionEnded).await;
+            Ok(())
+        }
+        Ok(Some(taken)) => {
             taken.begin_when_whole(shared, connection);
             Ok(())
         }
@@ -91,10 +95,11 @@ struct Taken {
     receive: Receiver,
 }
 
+/// Nothing if it was a call.
 async fn take_lane(
     shared: &Arc<Shared>,
     connection: &mut Connection,
-) -> Result<Taken, RefusalReason> {
+) -> Result<Option<Taken>, RefusalReason> {
     let identity = connection.identity().map_err(|_| RefusalReason::NotANode)?;
     if identity.cluster != shared.identity.cluster {
         return Err(RefusalReason::OtherCluster);
@@ -109,15 +114,19 @@ async fn take_lane(
         .map_err(no_handshake)?
         .ok_or(RefusalReason::Malformed)?;
     let version = check_hello(shared, &hello, &identity)?;
+    if hello.is_call() {
+        link.calls.notify_one();
+        return Ok(None);
+    }
     link.take_lane(&hello)?;
     connection.set_lane(hello.lane);
     answer(shared, &hello, version, &mut send).await?;
-    Ok(Taken {
+    Ok(Some(Taken {
         link,
         hello,
         send,
         receive,
-    })
+    }))
 }
 
 /// Why there was a goodbye in place of a handshake.
@@ -146,7 +155,7 @@ fn check_hello(
     if (hello.to, meant) != (own.node, own.incarnation) {
         return Err(RefusalReason::NotTheReceiver);
     }
-    if hello.from.node >= own.node {
+    if hello.from.node >= own.node && !hello.is_call() {
         return Err(RefusalReason::WrongDirection);
     }
     if !hello.session.is_of(hello.from.boot) {

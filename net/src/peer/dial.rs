@@ -1,12 +1,16 @@
 //! The dialer's side: begins sessions with a peer of a higher id, again and again.
+//!
+//! Towards a peer that is away the pauses grow to a second, between attempts and between the packets of one. So a
+//! peer that comes back [`call`]s. Nothing depends on that being heard.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join3;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::events::{DialError, PeerEvent};
 use super::handshake::{self, Hello, PEER_VERSION_MAX, PEER_VERSION_MIN, RefusalReason};
@@ -25,6 +29,12 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// A session that stood for so long was a good one: the next attempt comes soon.
 const GOOD_SESSION: Duration = Duration::from_secs(1);
+
+/// How long a node waits to be dialled before it calls. Those that start together need no call.
+const CALL_AFTER: Duration = Duration::from_millis(50);
+
+/// A younger attempt is not given up for a call: it may be about to be answered.
+const STALE_AFTER: Duration = Duration::from_millis(250);
 
 /// Pauses between attempts, each drawn from the upper half of its bound so that nodes that lost
 /// one peer together do not come back together.
@@ -72,9 +82,13 @@ async fn dial_again(shared: &Arc<Shared>, link: &Arc<Link>, stands: watch::Sende
     let mut last_failure = None;
     loop {
         let number = shared.next_session();
+        let is_answered = AtomicBool::new(false);
+        let dialling = dial(shared, &link.peer, number, &is_answered);
         let dialled = tokio::select! {
-            dialled = timeout(DIAL_TIMEOUT, dial(shared, &link.peer, number)) => dialled,
+            biased;
             () = stopped.wait() => return,
+            dialled = timeout(DIAL_TIMEOUT, dialling) => dialled,
+            true = is_overtaken(link, &is_answered) => continue,
         };
         match dialled.unwrap_or(Err(DialError::Timeout)) {
             Err(error) => tell_failure(shared, &link.peer, error, &mut last_failure),
@@ -89,9 +103,37 @@ async fn dial_again(shared: &Arc<Shared>, link: &Arc<Link>, stands: watch::Sende
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(backoff.next()) => {}
+            () = sleep(backoff.next()) => {}
+            () = link.calls.notified() => {}
             () = stopped.wait() => return,
         }
+    }
+}
+
+/// Waits for a call; whether a new attempt will be sooner than the one that begins now.
+async fn is_overtaken(link: &Link, is_answered: &AtomicBool) -> bool {
+    sleep(STALE_AFTER).await;
+    link.calls.notified().await;
+    !is_answered.load(Ordering::Relaxed)
+}
+
+/// Tells a peer of a lower id that this node is there, unless it has noticed.
+pub(super) async fn call(shared: Arc<Shared>, link: Arc<Link>) {
+    let calling = async {
+        sleep(CALL_AFTER).await;
+        if link.was_greeted() {
+            return;
+        }
+        let (peer, number) = (&link.peer, SessionNumber::of_call(shared.config.boot));
+        if let Ok(mut connection) = connect(&shared, peer, Lane::Control).await {
+            // The peer hangs up, whatever it makes of it.
+            let _ = greet(&shared, peer, number, Lane::Control, &mut connection).await;
+        }
+    };
+    let mut stopped = link.stopped();
+    tokio::select! {
+        _ = timeout(DIAL_TIMEOUT, calling) => {}
+        () = stopped.wait() => {}
     }
 }
 
@@ -117,8 +159,10 @@ async fn dial(
     shared: &Shared,
     peer: &Peer,
     number: SessionNumber,
+    is_answered: &AtomicBool,
 ) -> Result<(Session, [LaneStream; 3]), DialError> {
-    let [control, append, bulk] = Lane::ALL.map(|lane| dial_lane(shared, peer, number, lane));
+    let [control, append, bulk] =
+        Lane::ALL.map(|lane| dial_lane(shared, peer, number, lane, is_answered));
     let ((acceptor, control), (by_append, append), (by_bulk, bulk)) =
         try_join3(control, append, bulk).await?;
     // It may have been started anew between two lanes.
@@ -133,20 +177,25 @@ async fn dial(
     Ok((session, [control, append, bulk]))
 }
 
-async fn dial_lane(
-    shared: &Shared,
-    peer: &Peer,
-    number: SessionNumber,
-    lane: Lane,
-) -> Result<(Life, LaneStream), DialError> {
-    let tls = shared.tls().client;
+async fn connect(shared: &Shared, peer: &Peer, lane: Lane) -> Result<Connection, Lost> {
     let name = peer_name(shared.identity.cluster, peer.node);
     let target = Target {
         address: peer.address,
         name: &name,
         lane,
     };
-    let mut connection = shared.endpoint.connect(&tls, target).await?;
+    shared.endpoint.connect(&shared.tls().client, target).await
+}
+
+async fn dial_lane(
+    shared: &Shared,
+    peer: &Peer,
+    number: SessionNumber,
+    lane: Lane,
+    is_answered: &AtomicBool,
+) -> Result<(Life, LaneStream), DialError> {
+    let mut connection = connect(shared, peer, lane).await?;
+    is_answered.store(true, Ordering::Relaxed);
     match greet(shared, peer, number, lane, &mut connection).await {
         Ok((life, send, receive)) => Ok((
             life,

@@ -149,6 +149,12 @@ impl PeerEndpoint {
         self.shared().identity
     }
 
+    /// How many sessions it has tried to begin.
+    #[cfg(test)]
+    pub(super) fn attempts(&self) -> u64 {
+        self.shared().attempts.load(Ordering::Relaxed).into()
+    }
+
     /// Says that this node will end soon. Its links stay up and are begun again as before, but it
     /// warns no more of peers that cannot be reached: where a whole cluster is stopped, they have
     /// ended before it.
@@ -251,6 +257,8 @@ impl PeerEndpoint {
             }
             if own < peer.node {
                 link.spawn(dial::keep_up(shared.clone(), link.clone()));
+            } else {
+                tokio::spawn(dial::call(shared.clone(), link));
             }
         }
     }

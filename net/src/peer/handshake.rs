@@ -12,7 +12,7 @@
 //! | 16 | cluster id |
 //! | 4, 16, 8 | sender: node id, incarnation, boot counter |
 //! | 4, 16 | receiver: node id, incarnation (zeros from a dialer that knows none) |
-//! | 8 | session number |
+//! | 8 | session number; in a call, which is not answered, that of attempt 0 |
 //! | 1 | lane |
 //! | 1 | zero |
 
@@ -141,6 +141,11 @@ pub struct Hello {
 }
 
 impl Hello {
+    /// Whether its sender wants no lane, but to be dialled.
+    pub(super) fn is_call(&self) -> bool {
+        self.from.node > self.to && self.session == SessionNumber::of_call(self.from.boot)
+    }
+
     /// Its bytes, prefix included.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 use super::handshake::{Hello, RefusalReason};
@@ -15,6 +15,8 @@ use crate::identity::Life;
 /// A link, from the membership change that brought its peer to the one that takes it away.
 pub(super) struct Link {
     pub(super) peer: Peer,
+    /// As dialer: the peer has said that it is there.
+    pub(super) calls: Notify,
     state: Mutex<State>,
     stop: watch::Sender<bool>,
 }
@@ -45,6 +47,7 @@ impl Link {
     pub(super) fn new(peer: Peer) -> Arc<Link> {
         Arc::new(Link {
             peer,
+            calls: Notify::new(),
             state: Mutex::default(),
             stop: watch::Sender::new(false),
         })
@@ -134,6 +137,11 @@ impl Link {
         {
             live.end(reason);
         }
+    }
+
+    /// As acceptor: whether the peer has ever dialled.
+    pub(super) fn was_greeted(&self) -> bool {
+        self.state().latest.is_some()
     }
 
     /// As acceptor: takes a lane for the session that `hello` greets for. A later session ends

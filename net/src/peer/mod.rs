@@ -10,6 +10,7 @@
 //! **The node with the lower id dials all three lanes**, the other accepts; both then send and
 //! receive on them. So a link has one owner, who retries, and there is nothing to settle when both
 //! dial at once. The cost: it must be possible to reach the higher id from the lower.
+//! A node that starts *calls* those that are to dial it, once, so that they do not sit out a pause.
 //!
 //! A *session* is one life of a link. The dialer numbers it and opens the three lanes with a
 //! handshake each; the acceptor answers each. A session stands when all lanes do: for the dialer,
@@ -147,6 +148,11 @@ pub struct SessionNumber(pub u64);
 impl SessionNumber {
     fn new(boot: Boot, attempt: u32) -> SessionNumber {
         SessionNumber(boot.0 << 32 | u64::from(attempt))
+    }
+
+    /// Stands in the handshake of a call. Attempts are counted from 1.
+    fn of_call(boot: Boot) -> SessionNumber {
+        SessionNumber::new(boot, 0)
     }
 
     fn is_of(self, boot: Boot) -> bool {

@@ -12,6 +12,7 @@ over_both! {
     a_closed_end_is_noticed_and_its_next_life_is_another_session,
     a_killed_acceptor_that_comes_back_resets_the_old_session,
     a_killed_dialer_that_comes_back_supersedes_the_old_session,
+    a_node_that_starts_has_an_attempt_that_hangs_begun_anew,
     who_leaves_the_membership_is_cut_off_and_may_return,
     a_peer_that_moves_is_dialled_at_its_new_address,
     certificates_can_be_replaced_while_sessions_stand,
@@ -177,6 +178,31 @@ async fn a_killed_dialer_that_comes_back_supersedes_the_old_session(transport: P
     let next = both_up(&mut first, &mut second).await;
     assert_eq!(next.dialer.boot, Boot(2));
     assert!(next.number > session.number);
+}
+
+async fn a_node_that_starts_has_an_attempt_that_hangs_begun_anew(transport: PeerTransport) {
+    let cluster = Cluster::new(transport);
+    let (first, second) = (cluster.start(1), cluster.start(2));
+    let udp = std::net::UdpSocket::bind(loopback()).unwrap();
+    let tcp = std::net::TcpListener::bind(loopback()).unwrap();
+    let mute = match transport {
+        PeerTransport::Quic => udp.local_addr(),
+        PeerTransport::Tcp => tcp.local_addr(),
+    };
+    first.endpoint.set_peers(&[at(2, mute.unwrap())]);
+    let mut called_in = None;
+    until(|| {
+        let failed = first.endpoint.counters().dials_failed;
+        // On a slow machine the attempt may have timed out before the call came.
+        if called_in.replace(failed) != Some(failed) {
+            second.endpoint.set_peers(&[]);
+            second.endpoint.set_peers(&[first.as_peer()]);
+        }
+        first.endpoint.attempts() > failed + 1
+    })
+    .await;
+    let counters = first.endpoint.counters();
+    assert_eq!(counters.refused_for(RefusalReason::WrongDirection), 0);
 }
 
 async fn who_leaves_the_membership_is_cut_off_and_may_return(transport: PeerTransport) {

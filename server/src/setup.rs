@@ -12,7 +12,7 @@
 //! A node's folder is all that its machine needs.
 
 use std::collections::BTreeSet;
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
@@ -179,6 +179,7 @@ fn check_nodes(nodes: u32) -> Result<(), SetupError> {
 }
 
 /// Makes a cluster's files under `folder` and returns the nodes' folders in order of their ids.
+/// All of it is synced: a node that has acknowledged a record must find its configuration after a power cut.
 ///
 /// # Errors
 /// [`SetupError`]; what was made by then stays and can be removed.
@@ -281,6 +282,7 @@ fn make_node(
         members_sum(&config),
     )?;
     write(&folder.join(CONFIG_FILE), &config.to_toml())?;
+    sync_folder(&folder)?;
     Ok(folder)
 }
 
@@ -318,10 +320,21 @@ fn format_directory(
     Ok(Directory::format(&mut storage, &format)?)
 }
 
+/// Makes it, and those above it that are missing.
 fn make_folder(path: &Path, mode: u32) -> Result<(), SetupError> {
+    let absolute = std::path::absolute(path).map_err(|source| failed(path, source))?;
+    let missing = absolute.ancestors().take_while(|it| !it.exists()).count();
     let mut builder = DirBuilder::new();
     let made = builder.recursive(true).mode(mode).create(path);
-    made.map_err(|source| failed(path, source))
+    made.map_err(|source| failed(path, source))?;
+    let mut changed = absolute.ancestors().skip(1).take(missing);
+    changed.try_for_each(sync_folder)
+}
+
+/// Makes the names in it durable (fsync(2)).
+fn sync_folder(path: &Path) -> Result<(), SetupError> {
+    let synced = File::open(path).and_then(|folder| folder.sync_all());
+    synced.map_err(|source| failed(path, source))
 }
 
 fn list(path: &Path) -> Result<std::fs::ReadDir, SetupError> {
@@ -335,7 +348,10 @@ fn write(path: &Path, text: &str) -> Result<(), SetupError> {
         .create_new(true)
         .mode(FILE_MODE)
         .open(path);
-    let written = opened.and_then(|mut file| file.write_all(text.as_bytes()));
+    let written = opened.and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    });
     written.map_err(|source| failed(path, source))
 }
 

@@ -109,7 +109,7 @@ impl Layers {
             let Some(key) = name.strip_prefix("HIGHWATER_") else {
                 continue;
             };
-            if NOT_OPTIONS.contains(&name.as_str()) {
+            if NOT_OPTIONS.contains(&name.as_str()) || is_service_link(key) {
                 continue;
             }
             let key = key.to_lowercase().replace("__", ".");
@@ -245,6 +245,15 @@ fn render(value: &toml::Value) -> String {
     value.to_string()
 }
 
+/// Whether Kubernetes sets such a variable in every pod beside a Service whose name begins with `highwater`:
+/// `HIGHWATER_SERVICE_HOST`, `HIGHWATER_0_PORT_9092_TCP`.
+fn is_service_link(key: &str) -> bool {
+    !key.contains("__")
+        && key
+            .split('_')
+            .any(|word| matches!(word, "SERVICE" | "PORT"))
+}
+
 fn is_option(key: &str) -> bool {
     OPTIONS.iter().any(|option| option.key == key)
 }
@@ -359,6 +368,17 @@ mod tests {
         layers.set("node.storage", "portable").unwrap();
         layers.set("listen.kafka", "127.0.0.1:1").unwrap();
         assert_eq!(layers.finish().unwrap().listen.kafka.port(), 1);
+    }
+
+    #[test]
+    fn what_kubernetes_says_of_services_is_passed_over_and_a_mistake_is_not() {
+        let set = |key| Layers::new().environment(environment(&format!("HIGHWATER_{key}"), "1"));
+        for key in ["PORT", "SERVICE_HOST", "0_PORT_9092_TCP_ADDR"] {
+            set(key).unwrap();
+        }
+        for key in ["LISTEN__PORT", "NODE_SHARDS", "TRANSPORT"] {
+            set(key).unwrap_err();
+        }
     }
 
     #[test]

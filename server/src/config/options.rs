@@ -212,7 +212,8 @@ pub fn reference_page() -> String {
          Later layers win: the defaults below, the TOML file (`--config`), environment variables \
          (`HIGHWATER_` and the key in capitals, each dot as `__`: `HIGHWATER_NODE__SHARDS=2`), \
          flags (`--set node.shards=2`). `highwater config` prints the effective configuration \
-         and where each value comes from.\n\n\
+         and where each value comes from. A variable that names no option is an error, \
+         but for those that Kubernetes sets for a Service.\n\n\
          | option | default | meaning |\n|---|---|---|\n",
     );
     for option in OPTIONS {

@@ -149,6 +149,12 @@ class Servers:
             server.check()
         return all(words in server.printed() for server in self.all)
 
+    def kill(self) -> None:
+        for server in self.all:
+            server.process.kill()
+        for server in self.all:
+            server.process.wait()
+
     def __enter__(self) -> "Servers":
         return self
 

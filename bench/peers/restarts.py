@@ -73,11 +73,6 @@ def fill(there: HighwaterSite, topics: dict[str, int]) -> None:
     reach(there, "files_begun_total", NODES * (sum(topics.values()) + 1))
 
 
-def kill(servers: Servers) -> None:
-    for server in servers.all:
-        server.process.kill()
-
-
 def measure(there: HighwaterSite, topics: dict[str, int], wanted: list[str]) -> list[float]:
     """One figure for each of COLUMNS."""
     groups = sum(topics.values()) + 1
@@ -94,7 +89,7 @@ def measure(there: HighwaterSite, topics: dict[str, int], wanted: list[str]) -> 
         sealed = BACKOFF_S + timed(reach, there, "files_sealed_total", NODES * groups)
         times = [ready, written.result(), max(it.result() for it in reads), led.result(), sealed]
         costs = [cpu_seconds(there.servers.pids), metric(there.metrics, "elections_total") / groups]
-        kill(there.servers)
+        there.servers.kill()
         return times + costs
 
 
@@ -116,7 +111,7 @@ def main() -> None:
         with Servers() as servers:
             there = HighwaterSite(options.builds[0][1], folder, servers, 0)
             fill(there, topics)
-            kill(servers)
+            servers.kill()
         for turn in range(options.runs):
             for name in order(list(binaries), turn):
                 there.binary = binaries[name]

@@ -7,9 +7,9 @@ Makes topics of a thousand partitions with three replicas each on three nodes of
 there are as many as --partitions says. Prints how long that takes, and what they need while nobody
 writes to them; the same once nearly all have been written to, and so have a leader, and again
 three minutes later; and how long it takes until as many are led again when a node is killed.
-Then fills one partition of a node by itself with --gigabytes, kills it, and prints how long a reader
-waits for the first record after the next start; and once more after a stop in order. Servers and
-folders are gone when it ends, also by Ctrl-C.
+Then fills one partition on as many nodes as --replicas says with --gigabytes, kills them, and prints how long a
+reader waits for the first record after the next start; and the same after a stop in order, five times each.
+Servers and folders are gone when it ends, also by Ctrl-C.
 """
 
 import argparse
@@ -27,6 +27,7 @@ from concurrent.futures import ThreadPoolExecutor
 from highwater_site import HighwaterSite
 from peers import say
 from processes import Failed, Servers, cpu_seconds, disk_bytes, run, said_in_a_line, wait_for
+from report import Spread
 from run import ROOT, WRITTEN_MAX
 
 PARTITIONS_OF_A_TOPIC = 1_000
@@ -42,6 +43,7 @@ IDLE_S = 10
 RELEASE_S = 180
 # How long is written between looks at how much there is.
 FILL_S = 2
+STARTS = 5
 PATIENCE_S = 120
 
 
@@ -50,6 +52,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--partitions", type=int, default=10_000, help="a multiple of 1,000, or 0 [10000]")
     parser.add_argument("--at-once", action="store_true", help="write to all topics at the same time, not in turn")
     parser.add_argument("--gigabytes", type=int, default=20, help="of one partition, or 0 [20]")
+    parser.add_argument("--replicas", type=int, choices=[1, 3], default=1, help="of that one; each takes as much room [1]")
     parser.add_argument("--binary", type=pathlib.Path, default=ROOT / "target/release/highwater")
     parser.add_argument("--dir", type=pathlib.Path, help="on the disk to use [the system's temporary folder]")
     options = parser.parse_args(words)
@@ -58,7 +61,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     if not os.access(options.binary, os.X_OK):
         parser.error(f"{options.binary} is no program: `cargo build --release` makes it")
     folder = options.dir or tempfile.gettempdir()
-    need = max(options.partitions * PARTITION_BYTES, options.gigabytes and options.gigabytes * 1e9 + FILL_S * WRITTEN_MAX)
+    long_bytes = options.gigabytes and options.replicas * options.gigabytes * 1e9 + FILL_S * WRITTEN_MAX
+    need = max(options.partitions * PARTITION_BYTES, long_bytes)
     if shutil.disk_usage(folder).free < need:
         parser.error(f"{folder} has less than {need / 1e9:.0f} GB free, which are needed")
     return options
@@ -145,30 +149,39 @@ def drop_from_cache(folder: pathlib.Path) -> None:
 
 
 def first_record(there: HighwaterSite, servers: Servers) -> float:
-    """How long a reader waits for it, from when the node is started. Nothing of the log is in memory."""
+    """How long a reader waits for it, from when the nodes are started. Nothing of the log is in memory."""
     drop_from_cache(there.folder)
     there.servers = servers
     begun = time.monotonic()
-    there.start(0)
+    for node in range(len(there.metrics)):
+        there.start(node)
     ask(there, "consume", "long", "--count", 1)
     return time.monotonic() - begun
 
 
+def fill(there: HighwaterSite, *flags) -> None:
+    ask(there, "bench", "produce", "--topic", "long", "--batch-bytes", 1 << 20, "--warm-up", 0, *flags)
+
+
 def long_log(options: argparse.Namespace) -> Iterator[str]:
-    with site(options, nodes=1) as there:
+    with site(options, options.replicas) as there:
         files = there.folder / "cluster/node-0/data/groups"
         ask(there, "topic", "create", "long", "--partitions", 1, "--config", f"segment.bytes={SEGMENT_BYTES}")
         while disk_bytes(files) < options.gigabytes * 1e9:
-            ask(there, "bench", "produce", "--topic", "long", "--batch-bytes", 1 << 20, "--warm-up", 0,
-                "--seconds", FILL_S)
-        killed = there.servers.all[0].process
-        killed.kill()
-        killed.wait()
+            fill(there, "--seconds", FILL_S)
+        there.servers.kill()
         held = f"{disk_bytes(files) / 1e9:.0f} GB in {sum(1 for it in files.rglob('*') if it.is_file())} files"
-        with Servers() as servers:
-            yield f"{held}, killed: first record {first_record(there, servers):.2f} s after the start"
-        with Servers() as servers:
-            yield f"the same, stopped in order: {first_record(there, servers):.2f} s"
+        killed, stopped = [], []
+        for _ in range(STARTS):
+            with Servers() as servers:
+                killed.append(first_record(there, servers))
+            with Servers() as servers:
+                stopped.append(first_record(there, servers))
+                # So that the next start, too, finds a file that is not sealed.
+                fill(there, "--seconds", 1, "--rate", 80_000)
+                servers.kill()
+        yield f"{held}, killed: first record {Spread.of(killed).text(2)} s after the start"
+        yield f"the same, stopped in order: {Spread.of(stopped).text(2)} s"
 
 
 def main() -> None:

@@ -67,8 +67,9 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(5);
 /// What part of a node's memory may be committed by its followers, and wait for its own disk.
 const BACKLOG_DIVISOR: usize = 4;
 
-/// Enough to keep a shard's sixteen threads for files busy while others vote, and to share syncs.
-const ELECTIONS_AT_ONCE: NonZeroUsize = NonZeroUsize::new(64).unwrap();
+/// Of all shards together, whose elections queue at one disk. Enough to keep sixteen threads for files busy while
+/// others vote, and to share syncs.
+const ELECTIONS_AT_ONCE: usize = 64;
 
 /// How long the links may take to say goodbye to the peers.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -732,7 +733,8 @@ fn shard_config(common: &Common, id: ShardId, shards: u16) -> Result<ShardConfig
         },
         peer_window_bytes: window_bytes(shards),
         backlog_bytes: common.pool.budget().limit() / BACKLOG_DIVISOR / usize::from(shards),
-        elections_at_once: ELECTIONS_AT_ONCE,
+        elections_at_once: NonZeroUsize::new(ELECTIONS_AT_ONCE / usize::from(shards))
+            .unwrap_or(NonZeroUsize::MIN),
         controller,
         last_known_wall_ms: common.last_known_wall_ms,
     })

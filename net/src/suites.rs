@@ -41,3 +41,13 @@ fn has_vector_aes_without_avx512() -> bool {
         && is_x86_feature_detected!("avx512vl");
     vector_aes && !avx512
 }
+
+#[cfg(test)]
+mod tests {
+    /// Nothing but a slow start would tell that AWS-LC no longer heeds `.cargo/config.toml`.
+    #[test]
+    fn no_jitter_is_gathered_unless_the_build_asks_for_it() {
+        let is_asked_for = option_env!("AWS_LC_SYS_NO_JITTER_ENTROPY") == Some("0");
+        assert!(is_asked_for || aws_lc_rs::try_fips_cpu_jitter_entropy().is_err());
+    }
+}

@@ -1,5 +1,5 @@
 //! The owner's half of a real storage: open files, checks, counters, and what waits to be
-//! handed out. Nothing here blocks.
+//! handed out. Nothing here blocks but [`Front::run_brief`].
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use highwater_record::BufferPool;
 use super::directory::DataDirectory;
 use super::files::{FileTable, OPEN_FILES_MAX};
 use super::system::{Answer, Call, OpenFile, System};
-use super::workers::Finished;
+use super::workers::{Finished, Job};
 use super::{Completion, Counters, FileId, Op, OpenError, Output, StorageError, Token, check};
 
 #[derive(Debug)]
@@ -61,6 +61,14 @@ impl Front {
                 self.complete(token, 0, Err(error));
                 None
             }
+        }
+    }
+
+    /// Makes the brief calls at the front of `queued` on this thread, for an owner who would only wait for them.
+    pub(super) fn run_brief(&mut self, queued: &mut VecDeque<Job>) {
+        let brief = queued.iter().take_while(|job| job.call.is_brief()).count();
+        for job in queued.drain(..brief) {
+            self.finish(job.run(&self.system));
         }
     }
 

@@ -119,6 +119,7 @@ impl Storage for PortableStorage {
     }
 
     fn wait(&mut self) {
+        self.front.run_brief(&mut self.queued);
         self.flush();
         loop {
             self.gather();
@@ -135,5 +136,35 @@ impl Storage for PortableStorage {
 
     fn counters(&self) -> Counters {
         self.front.counters
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_record::Budget;
+
+    use super::*;
+
+    /// Or the syncs of a start would not run side by side, and share no flush.
+    #[test]
+    fn who_waits_opens_by_itself_and_leaves_syncs_to_the_threads() {
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::create(scratch.path()).unwrap();
+        let pool = BufferPool::new(Budget::new(1 << 20), directory.alignment());
+        let mut storage = PortableStorage::new(directory, pool).unwrap();
+        let (path, write) = ("lock".to_owned(), false);
+        storage.submit(Token(1), Op::Open { path, write });
+        let path = String::new();
+        storage.submit(Token(2), Op::SyncDir { path });
+
+        storage.front.run_brief(&mut storage.queued);
+        let mut done = Vec::new();
+        storage.poll(&mut done);
+        let done: Vec<_> = done
+            .iter()
+            .map(|it| (it.token, it.result.is_ok()))
+            .collect();
+        assert_eq!(done, [(Token(1), true)]);
+        assert_eq!(storage.queued.len(), 1);
     }
 }

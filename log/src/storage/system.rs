@@ -176,6 +176,12 @@ impl Call {
             _ => Lane::Short,
         }
     }
+
+    /// Whether it mostly takes less than a thread takes to wake up. A start has listed the files that it opens, so
+    /// their inodes are in memory. It *may* wait for the disk all the same: a turn never makes such a call itself.
+    pub(super) fn is_brief(&self) -> bool {
+        matches!(self, Self::Open { .. } | Self::Close { .. })
+    }
 }
 
 /// What a call gives.

@@ -203,6 +203,7 @@ impl Storage for UringStorage {
     }
 
     fn wait(&mut self) {
+        self.front.run_brief(&mut self.queued);
         self.flush();
         loop {
             self.gather();

@@ -19,6 +19,17 @@ pub(super) struct Job {
     pub(super) call: Call,
 }
 
+impl Job {
+    /// Makes the call. Blocks.
+    pub(super) fn run(self, system: &System) -> Finished {
+        Finished {
+            token: self.token,
+            written: self.written,
+            result: system.run(self.call),
+        }
+    }
+}
+
 /// A call that has returned.
 #[derive(Debug)]
 pub(super) struct Finished {
@@ -112,25 +123,11 @@ impl Drop for Workers {
 
 impl Bench {
     fn work(self) {
-        for Job {
-            token,
-            written,
-            call,
-        } in &self.jobs
-        {
+        for job in &self.jobs {
             if self.stopping.load(Ordering::Relaxed) {
                 continue;
             }
-            let result = self.system.run(call);
-            if self
-                .finished
-                .send(Finished {
-                    token,
-                    written,
-                    result,
-                })
-                .is_err()
-            {
+            if self.finished.send(job.run(&self.system)).is_err() {
                 return;
             }
             self.wake.signal();

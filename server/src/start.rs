@@ -6,7 +6,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
 use std::os::fd::OwnedFd;
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
@@ -367,8 +367,6 @@ fn open_identity(
     pool: &BufferPool,
     shards: u16,
 ) -> Result<Directory, StartError> {
-    let storage = RealStorage::open(data.clone(), pool.clone(), Choice::Portable);
-    let (mut storage, _) = storage.map_err(|error| StartError::System(error.to_string()))?;
     let member = own_entry(config)?;
     let expected = Expected {
         node: Some(highwater_log::NodeId(config.node.id)),
@@ -378,15 +376,21 @@ fn open_identity(
             incarnation(&member.incarnation)?.to_bytes(),
         )),
     };
-    Directory::open(
-        &mut storage,
-        &expected,
-        u32::from(shards),
-        JOURNAL_HALF_BYTES,
-    )
-    .map_err(|source| StartError::Open {
-        path: config.node.data_dir.clone(),
-        source,
+    let open = || {
+        let (mut storage, _) = open_storage(config, pool, data.clone())?;
+        let shards = u32::from(shards);
+        let opened = Directory::open(&mut storage, &expected, shards, JOURNAL_HALF_BYTES);
+        opened.map_err(|source| StartError::Open {
+            path: config.node.data_dir.clone(),
+            source,
+        })
+    };
+    // A ring that is closed interrupts its thread's system calls some time later, and this one is the host's.
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("identity".to_owned());
+        let thread = thread.spawn_scoped(scope, open);
+        let thread = thread.map_err(|error| StartError::System(error.to_string()))?;
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
 
@@ -501,7 +505,7 @@ type Log = (Store<RealStorage>, Recovered);
 
 fn recover(common: &Common, id: ShardId, claims: &Claims) -> Result<Log, StartError> {
     let config = &common.config;
-    let (storage, why_not) = open_storage(common, claims.data.clone())?;
+    let (storage, why_not) = open_storage(config, &common.pool, claims.data.clone())?;
     if id.0 == 0 {
         tracing::info!(storage = storage.name(), "disk");
         if let Some(reason) = why_not {
@@ -599,15 +603,16 @@ fn open_quic(common: &Common) -> Result<QuicListener, StartError> {
 }
 
 fn open_storage(
-    common: &Common,
+    config: &Config,
+    pool: &BufferPool,
     data: Arc<DataDirectory>,
 ) -> Result<(RealStorage, Option<String>), StartError> {
-    let choice = match common.config.node.storage {
+    let choice = match config.node.storage {
         StorageChoice::Auto => Choice::Auto,
         StorageChoice::Uring => Choice::Uring,
         StorageChoice::Portable => Choice::Portable,
     };
-    let opened = RealStorage::open(data, common.pool.clone(), choice);
+    let opened = RealStorage::open(data, pool.clone(), choice);
     let (storage, why_not) = opened.map_err(|error| StartError::Storage(error.to_string()))?;
     Ok((storage, why_not.map(|error| error.to_string())))
 }

@@ -1,5 +1,6 @@
 //! The sparse index of a file: where some of its entries lie.
 
+use std::num::NonZeroU64;
 use std::ops::Range;
 
 use highwater_record::Offset;
@@ -30,6 +31,8 @@ pub(crate) struct Points {
     largest_append_time: u32,
     /// The first data entry with the largest timestamp, if it is known.
     largest: Option<TimestampOffset>,
+    /// Where its frame starts, if that is known.
+    largest_position: Option<NonZeroU64>,
 }
 
 impl Points {
@@ -43,6 +46,7 @@ impl Points {
             largest_of_batches: -1,
             largest_append_time: 0,
             largest: None,
+            largest_position: None,
         }
     }
 
@@ -55,6 +59,7 @@ impl Points {
             largest_of_batches: timestamp,
             largest_append_time: append_time,
             largest: None,
+            largest_position: None,
         }
     }
 
@@ -71,6 +76,7 @@ impl Points {
                 offset: header.base_offset,
                 timestamp,
             });
+            self.largest_position = NonZeroU64::new(position);
         }
         if is_data {
             self.largest_of_batches = self.largest_of_batches.max(timestamp);
@@ -83,7 +89,8 @@ impl Points {
         let due = self.points.last().is_none_or(|last| {
             position.saturating_sub(last.position) >= interval && last.index < header.index
         });
-        if due && self.points.len() < SPARSE_POINTS_MAX {
+        // One is left for the largest timestamp.
+        if due && self.points.len() < SPARSE_POINTS_MAX - 1 {
             self.points.push(Point {
                 index: header.index,
                 offset: header.base_offset,
@@ -93,11 +100,13 @@ impl Points {
         }
     }
 
-    /// The first batch with the largest timestamp. Of a file that an earlier life sealed only
-    /// the nearest point is known.
+    /// The first batch with the largest timestamp. Of a file that an earlier life sealed it is that of the points:
+    /// exact if it was [pinned](Self::pin_largest).
     pub(crate) fn largest(&self) -> Option<TimestampOffset> {
         self.largest.or_else(|| {
-            let largest = self.largest_timestamp;
+            // The file's own counts control entries, too.
+            let of_points = Some(self.points.last()?.timestamp).filter(|&it| it >= 0);
+            let largest = of_points.unwrap_or(self.largest_timestamp);
             let at = self
                 .points
                 .partition_point(|point| point.timestamp < largest);
@@ -137,6 +146,28 @@ impl Points {
     /// The points, ascending.
     pub(crate) fn as_slice(&self) -> &[Point] {
         &self.points
+    }
+
+    /// Makes the batch with the [largest](Self::largest) timestamp a point, so that a footer tells later lives of it.
+    pub(crate) fn pin_largest(&mut self) {
+        if let (Some(largest), Some(position)) = (self.largest, self.largest_position)
+            && let Err(at) = self
+                .points
+                .binary_search_by_key(&largest.index, |it| it.index)
+        {
+            let point = Point {
+                index: largest.index,
+                offset: largest.offset,
+                position: position.get(),
+                timestamp: largest.timestamp,
+            };
+            self.points.insert(at, point);
+        }
+    }
+
+    /// A repair keeps the frames of points in their places, but may move others.
+    pub(crate) fn forget_other_positions(&mut self) {
+        self.largest_position = None;
     }
 
     /// The largest timestamp, in milliseconds; -1 if there is no entry.
@@ -289,8 +320,13 @@ mod tests {
     fn the_number_of_points_is_bounded() {
         let mut points = Points::new(0);
         for index in 1..=20_000 {
-            points.push(&header(index), index * INTERVAL_OF_READS, 0);
+            points.push(
+                &header(index),
+                index * INTERVAL_OF_READS,
+                index.cast_signed(),
+            );
         }
+        points.pin_largest();
         assert_eq!(points.as_slice().len(), SPARSE_POINTS_MAX);
     }
 }

@@ -102,8 +102,8 @@ impl<S: Storage> Store<S> {
         }
     }
 
-    /// The batch with the largest timestamp. For entries that were sealed by an earlier life it
-    /// is known only to the nearest point of the file's index. In a file that the log starts amid, it may lie before the start.
+    /// The batch with the largest timestamp. In a file that was cut or repaired, or sealed by an earlier version,
+    /// it may be known only among the points of its index. In a file that the log starts amid, it may lie before the start.
     ///
     /// # Errors
     ///

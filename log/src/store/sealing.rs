@@ -387,6 +387,7 @@ impl SealJob {
 fn new_job(segment: &mut Segment, snapshot: Snapshot, align: usize) -> SealJob {
     let align = u64::try_from(align).expect("an alignment fits into 64 bits");
     let footer_at = segment.written_end.next_multiple_of(align);
+    segment.points.pin_largest();
     let written = segment.sums.take();
     let known = written.and_then(|sums| sums.finish(segment.last(), footer_at));
     SealJob {

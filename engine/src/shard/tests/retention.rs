@@ -260,3 +260,19 @@ fn a_file_that_was_kept_for_its_footer_goes_with_the_next_one() {
     cluster.restart_with(2, &kept, &older);
     cluster.run_until(|cluster| first_file(cluster) != kept);
 }
+
+#[test]
+fn the_latest_record_is_known_of_a_file_that_an_earlier_life_has_sealed() {
+    let mut cluster = Cluster::new(1);
+    for timestamp in [10, 90, 20, 90] {
+        produce_at(&mut cluster, timestamp);
+    }
+    // The first start has it sealed, the second reads its footer.
+    for _ in 0..2 {
+        cluster.restart(1);
+        cluster.run(MINUTE);
+    }
+    assert_eq!(listed(&mut cluster, 1, OffsetSpec::MaxTimestamp), Some(1));
+    produce_at(&mut cluster, 91);
+    assert_eq!(listed(&mut cluster, 1, OffsetSpec::MaxTimestamp), Some(4));
+}

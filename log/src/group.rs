@@ -502,6 +502,11 @@ impl Group {
         self.hidden = hides.into();
     }
 
+    /// Whether the journal is yet to be told of its synced position.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.record.quarantine.is_none() && self.record.position != self.position
+    }
+
     /// What the journal is to hold now.
     pub(crate) fn next_record(&mut self) -> GroupRecord {
         self.record.sequence += 1;

@@ -137,6 +137,11 @@ impl Journal {
         self.in_flight.is_none() && !self.pending.is_empty()
     }
 
+    /// Whether all that was asked for is durable.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.in_flight.is_none() && self.pending.is_empty()
+    }
+
     /// The groups whose records the next update holds.
     pub(crate) fn take_update(&mut self) -> Vec<(GroupId, Option<WriteId>)> {
         let groups: Vec<GroupId> = self

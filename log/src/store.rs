@@ -3,6 +3,7 @@
 mod again;
 mod append;
 mod bookmarks;
+mod closing;
 pub(crate) mod commons;
 mod expiry;
 mod files;

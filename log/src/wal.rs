@@ -59,7 +59,7 @@ const WRITE_ROOM_BYTES: usize = 128 << 10;
 /// assert_eq!(&records[0].body[..], b"debit alice 10");
 /// assert_eq!(&records[1].body[..], b"credit bob 10");
 /// assert_eq!(wal.append(b"debit bob 5")?, LogIndex(3));
-/// wal.sync()?;
+/// wal.close()?;
 /// # Ok(())
 /// # }
 /// ```
@@ -256,6 +256,19 @@ impl<S: Storage> Wal<S> {
         self.sync()?;
         self.now += StoreConfig::default().idle_push;
         self.settle()
+    }
+
+    /// Ends it in order: as [`rest`](Wal::rest), and its last file is sealed, so that the next
+    /// [`open`](Wal::open) need not read it. To drop it instead is as safe as a crash.
+    ///
+    /// # Errors
+    ///
+    /// As [`sync`](Wal::sync).
+    pub fn close(mut self) -> Result<(), WalError> {
+        self.rest()?;
+        self.store.finish_files(GROUP);
+        self.settle()?;
+        self.seal_closed()
     }
 
     /// Reads records from an index on: at least one, and more up to `max_bytes`.
@@ -479,6 +492,20 @@ mod tests {
         let read = wal.store.storage().counters().bytes_read;
         assert!(read < 25_000_000, "{read} bytes");
         assert_eq!(wal.recovered().commit, LogIndex(500));
+    }
+
+    #[test]
+    fn no_record_is_read_to_open_one_that_was_closed() {
+        let disk = MemoryDisk::new();
+        let mut wal = Wal::create(MemoryStorage::new(&disk), pool(), 1).unwrap();
+        for number in 1..=5_000 {
+            wal.append(&record(number)).unwrap();
+        }
+        wal.close().unwrap();
+        let mut wal = Wal::open(MemoryStorage::new(&disk), pool(), 2).unwrap();
+        let read = wal.store.storage().counters().bytes_read;
+        assert!(read < 4 * JOURNAL_HALF_BYTES + 1_000_000, "{read} bytes");
+        check(&mut wal, 1, 5_000);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 mod common;
 
+mod closing;
 mod commons;
 mod corruption;
 mod crash;

@@ -182,11 +182,26 @@ impl Group {
     }
 
     /// Lets go of the file that would be begun next, if the group has been idle for long: others
-    /// need the room. Nothing of the log is in it, so nothing has to be durable before.
+    /// need the room.
     pub(crate) fn give_up_next_file(&mut self, now: Duration) -> bool {
-        let idle = self.is_idle() && now >= self.idle_since + IDLE_AFTER;
+        self.is_idle() && now >= self.idle_since + IDLE_AFTER && self.let_go_of_next_file()
+    }
+
+    /// Leaves the file that is being written and lets go of the next, unless the disk is at work on them.
+    pub(crate) fn finish_files(&mut self) {
+        assert!(self.is_idle(), "no write needs them");
+        self.let_go_of_next_file();
+        // A start does not look for its owner's state in the footer of a file without entries.
+        let has_entries = self.segments.last().is_some_and(|it| it.end != it.start);
+        if has_entries && !matches!(self.preparing, Preparing::Growing { .. }) {
+            self.close_active();
+        }
+    }
+
+    /// Nothing of the log is in it, so nothing has to be durable before.
+    fn let_go_of_next_file(&mut self) -> bool {
         let next = self.preparing.ready().filter(|next| next.may_be_written());
-        if !idle || next.is_none() || self.dropping || self.record.quarantine.is_some() {
+        if next.is_none() || self.dropping || self.record.quarantine.is_some() {
             return false;
         }
         let next = self.preparing.take().expect("it is ready");

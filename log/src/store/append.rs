@@ -358,10 +358,8 @@ impl<S: Storage> Store<S> {
             if rests {
                 state.rest();
             }
-            let record = &state.record;
-            let has_moved = record.quarantine.is_none() && record.position != state.position;
-            let is_far = state.durable_commit() >= record.commit.advance(COMMITS_PER_PUSH);
-            if (rests && has_moved) || is_far {
+            let is_far = state.durable_commit() >= state.record.commit.advance(COMMITS_PER_PUSH);
+            if (rests && state.has_moved()) || is_far {
                 self.journal.stage(group, None);
                 self.idle_push_from = self.now + self.config.idle_push / 2;
             }

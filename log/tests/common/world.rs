@@ -158,7 +158,8 @@ impl World {
             14..=15 => self.promise(group),
             16..=17 => self.cut(group),
             18 => self.base(group),
-            19..=20 => self.commit(group),
+            19 => self.commit(group),
+            20 => self.finish(group),
             21 => self.seal(group),
             22 => self.retain(group),
             23..=24 => {
@@ -309,6 +310,13 @@ impl World {
             model.commit = synced;
             node.store.commit(group, synced);
         }
+    }
+
+    /// One step towards an end in order, which need not follow.
+    pub(crate) fn finish(&mut self, group: GroupId) {
+        self.commit(group);
+        self.node().store.push_positions();
+        self.node().store.finish_files(group);
     }
 
     pub(crate) fn seal(&mut self, group: GroupId) {

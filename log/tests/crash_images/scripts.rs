@@ -33,6 +33,8 @@ pub(super) enum Step {
     Base,
     /// Everything is committed, and closed files are sealed.
     Seal,
+    /// As at a stop: the last file is closed, the next one given up.
+    Finish,
     /// The log start moves, and whole files go.
     Retain,
     /// The groups fall idle, and their positions are pushed to the journal.
@@ -46,12 +48,12 @@ pub(super) enum Step {
 }
 
 use Step::{
-    Append, Base, Crash, Cut, CutAmidRoll, CutDeep, Fill, Hold, Idle, LayOutAnd, Promise, Retain,
-    Seal, Widen, Wrap,
+    Append, Base, Crash, Cut, CutAmidRoll, CutDeep, Fill, Finish, Hold, Idle, LayOutAnd, Promise,
+    Retain, Seal, Widen, Wrap,
 };
 
 /// What a node's life consists of, and what meets in it.
-pub(super) const SCRIPTS: [&[Step]; 12] = [
+pub(super) const SCRIPTS: [&[Step]; 13] = [
     &[Promise, Append, Append, Promise, Append, Idle, Append],
     &[Promise, Fill, Append, Seal, Fill, Seal, Retain, Append],
     &[Promise, Append, Append, Cut, Append, Cut, Cut, Idle, Append],
@@ -86,6 +88,10 @@ pub(super) const SCRIPTS: [&[Step]; 12] = [
         LayOutAnd(&Base),
         Append,
     ],
+    // The last file is sealed, and the log goes on in the next life, or in the same.
+    &[
+        Promise, Fill, Finish, Seal, Crash, Fill, Finish, Seal, Retain, Append, Cut, Finish, Seal,
+    ],
 ];
 
 impl Step {
@@ -112,6 +118,7 @@ impl Step {
             Step::CutDeep => world.cut_deep(GROUP),
             Step::Base => world.base(GROUP),
             Step::Seal => world.seal(GROUP),
+            Step::Finish => world.finish(GROUP),
             Step::Retain => world.retain(GROUP),
             Step::Idle => world.node().now += Duration::from_secs(1),
             Step::Wrap => wrap(world),

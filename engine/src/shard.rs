@@ -24,6 +24,7 @@ mod peers;
 mod pulse;
 mod route;
 mod standing;
+mod stop;
 mod timeouts;
 
 #[cfg(test)]
@@ -56,6 +57,7 @@ use early::EarlyPreVotes;
 use elections::{Elections, LineId};
 use kept::Kept;
 use links::Links;
+use stop::Stop;
 use timeouts::Timeouts;
 
 /// How many inputs a turn takes; with more, it asks for another turn.
@@ -114,6 +116,7 @@ pub struct Shard<S: Storage, V: Service> {
     seeds: fastrand::Rng,
     wall_clock: WallClock,
     counters: ShardCounters,
+    stop: Option<Stop>,
     failed: bool,
 }
 
@@ -169,6 +172,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             seeds,
             wall_clock,
             counters: ShardCounters::default(),
+            stop: None,
             failed: false,
         };
         shard.start(recovered, now)?;
@@ -205,6 +209,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.service.handle_turn(now, &mut self.ops);
         let more_inputs = self.take_inputs(now);
         let more_timeouts = self.take_timeouts(now);
+        self.look_at_stop(now);
         self.send_beats(now);
         let more_rounds = self.settle(now);
         self.store.flush(now.monotonic);
@@ -244,16 +249,8 @@ impl<S: Storage, V: Service> Shard<S, V> {
     }
 
     /// Whether no other node is linked, so that nobody could take over what is led here.
-    #[must_use]
-    pub fn is_alone(&self) -> bool {
+    fn is_alone(&self) -> bool {
         self.links.peers().is_empty()
-    }
-
-    /// Whether a replica is handing its leadership over.
-    #[must_use]
-    pub fn is_transferring(&self, group: GroupId) -> bool {
-        let partition = self.partitions.get(&group);
-        partition.is_some_and(|partition| partition.is_transferring())
     }
 
     /// How all replicas on this shard stand, in order of their groups.
@@ -313,6 +310,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             self.elections.next_timeout(),
             self.links.next_beat(),
             self.next_let_go(),
+            self.stop.as_ref().and_then(Stop::next_look),
             service_due,
             self.store.read_deadline(),
             store.map(|due| housekeeping(due, now)),
@@ -588,6 +586,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let mut env = Env {
             now,
             is_wall_doubted: self.wall_clock.is_doubted(),
+            is_stopping: self.stop.is_some(),
             spare_follower_interval: self.config.timing.spare_follower_interval,
             store: &mut self.store,
             pool: &self.pool,

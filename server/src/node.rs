@@ -274,7 +274,8 @@ impl Node {
         Ok(exposition(self.id(), &self.counters().await?))
     }
 
-    /// Stops: leadership is handed over first, for a few seconds at most. Blocks until all
+    /// Stops: leadership is handed over, writes under way are finished, and large files are sealed, so that the
+    /// next start need not read them. What of that is not done after eight seconds is left to it. Blocks until all
     /// threads have ended; appends that are still undecided then end with [`NodeError::Indefinite`], other
     /// calls with [`NodeError::Failed`]. Its directory and ports are free then, though handles are left.
     ///

@@ -18,8 +18,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use highwater_engine::kafka::{Desk, KafkaService};
 use highwater_engine::{
-    ConnId, GroupId, Input, Lane, NodeId, Now, Op, OpResult, Output, Session, Shard, ShardId,
-    Ticket, Turn,
+    ConnId, GroupId, Input, Lane, NodeId, Now, OpResult, Output, Session, Shard, ShardId, Ticket,
+    Turn,
 };
 use highwater_log::storage::Storage;
 use highwater_net::ListenerTls;
@@ -46,12 +46,8 @@ const MAIL_RETRY: Duration = Duration::from_millis(1);
 /// How long to wait after accept(2) has failed, for instance for want of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// How long a stopping shard waits for its groups to be led by others.
-const HAND_OVER_MAX: Duration = Duration::from_secs(3);
-
-/// How long it stays after that, to tell clients that others lead: one whose connection ends has to
-/// find out by itself what became of its requests.
-const FAREWELL: Duration = Duration::from_millis(200);
+/// A stop seals the files of replicas of which a start would read so many bytes. Fewer are read sooner than sealed.
+const STOP_SEAL_BYTES_MIN: u64 = 1 << 20;
 
 /// The clocks of a node: monotonic since the node's start, and the wall's.
 #[derive(Debug, Clone, Copy)]
@@ -120,20 +116,7 @@ struct State {
     awaiting: Vec<(GroupId, oneshot::Sender<()>)>,
     /// Mail that another shard had no room for, by shard.
     held: BTreeMap<usize, VecDeque<Mail>>,
-    /// When to give up the hand-over of leadership, once a stop was asked for.
-    stop_by: Option<Duration>,
-    /// When it need not tell clients any more who leads what it led.
-    told_at: Duration,
-    /// Groups that are to be led by others before the end.
-    handing_over: BTreeMap<Ticket, HandOver>,
     ended: Option<Ended>,
-}
-
-/// A group that is to be led by another replica.
-struct HandOver {
-    group: GroupId,
-    /// This one has begun to hand it over.
-    has_begun: bool,
 }
 
 impl<S: Storage> Host for Thread<S> {
@@ -326,8 +309,7 @@ impl<S: Storage + 'static> Thread<S> {
 
     /// Whether something waits that nobody will wake the thread for.
     fn must_look_again(&self) -> bool {
-        let state = self.state.borrow();
-        !state.held.is_empty() || state.stop_by.is_some()
+        !self.state.borrow().held.is_empty() || self.shard.borrow().has_stopped()
     }
 
     fn open_mail(&self, mail: Mail) {
@@ -385,12 +367,11 @@ impl<S: Storage + 'static> Thread<S> {
                 });
             }
             Mail::Stop => {
-                state.stop_by = Some(self.clock.now().monotonic + HAND_OVER_MAX);
-                drop(state);
                 if let Some(peers) = &self.peers {
                     peers.leave();
                 }
-                self.hand_over_all();
+                let now = self.clock.now();
+                self.shard.borrow_mut().stop(now, STOP_SEAL_BYTES_MIN);
             }
             Mail::Abort => state.ended = Some(Ended::Stopped),
         }
@@ -444,12 +425,6 @@ impl<S: Storage + 'static> Thread<S> {
             }
             Output::LocalDone { ticket, result } => {
                 let mut state = self.state.borrow_mut();
-                if result.is_err() {
-                    // Nobody else could lead it.
-                    state.handing_over.remove(&ticket);
-                } else if let Some(asked) = state.handing_over.get_mut(&ticket) {
-                    asked.has_begun = true;
-                }
                 if let Some((reply, share)) = state.asks.remove(&ticket) {
                     drop(share);
                     // Whoever asked may have left.
@@ -540,64 +515,16 @@ impl<S: Storage + 'static> Thread<S> {
         }
     }
 
-    /// Asks every group that is led here to be led by another replica.
-    fn hand_over_all(&self) {
-        let shard = self.shard.borrow();
-        let led: Vec<GroupId> = shard.groups().filter(|g| leads(&shard, *g)).collect();
-        drop(shard);
-        self.hand_over(led);
-    }
-
-    fn hand_over(&self, groups: Vec<GroupId>) {
-        let mut shard = self.shard.borrow_mut();
-        let mut state = self.state.borrow_mut();
-        for group in groups {
-            // Tickets of the node count up from 0 and never come here.
-            let ticket = Ticket(u64::MAX - group.0);
-            let op = Op::Transfer { to: None };
-            shard.push(Input::Local { ticket, group, op });
-            let asked = HandOver {
-                group,
-                has_begun: false,
-            };
-            state.handing_over.insert(ticket, asked);
-        }
-    }
-
     /// Whether other shards run whose words to the peers go through this one, above all those by
     /// which they hand over.
     fn speaks_for_others(&self) -> bool {
         self.peers.is_some() && self.mailboxes[1..].iter().any(|it| !it.is_closed())
     }
 
-    /// Ends a stopping shard once it leads nothing that another could lead, and no other shard here
-    /// needs its links. Whoever was to take over may have ended, too: then the next one is asked.
+    /// Ends a shard that has stopped, once no other shard here needs its links.
     fn check_stop(&self) {
-        let mut state = self.state.borrow_mut();
-        let Some(stop_by) = state.stop_by else {
-            return;
-        };
-        let shard = self.shard.borrow();
-        let now = self.clock.now().monotonic;
-        let before = state.handing_over.len();
-        (state.handing_over).retain(|_, asked| leads(&shard, asked.group));
-        if state.handing_over.len() < before {
-            state.told_at = now + FAREWELL;
+        if self.shard.borrow().has_stopped() && !self.speaks_for_others() {
+            self.state.borrow_mut().ended.get_or_insert(Ended::Stopped);
         }
-        let is_done =
-            state.handing_over.is_empty() && now >= state.told_at && !self.speaks_for_others();
-        if is_done || shard.is_alone() || now >= stop_by {
-            state.ended.get_or_insert(Ended::Stopped);
-            return;
-        }
-        let asked = state.handing_over.values();
-        let given_up = asked.filter(|it| it.has_begun && !shard.is_transferring(it.group));
-        let given_up: Vec<GroupId> = given_up.map(|it| it.group).collect();
-        drop((state, shard));
-        self.hand_over(given_up);
     }
-}
-
-fn leads<S: Storage>(shard: &Shard<S, KafkaService<Desk>>, group: GroupId) -> bool {
-    shard.status(group).is_some_and(|status| status.is_leader)
 }

@@ -11,8 +11,9 @@ use crate::{interrupt, nodes};
 
 /// Start one node, on what `highwater init` has made.
 ///
-/// It runs until Ctrl-C or SIGTERM, hands its leadership over, and ends; a second signal ends it
-/// at once. Logs go to stderr; HIGHWATER_LOG=debug says more. The node never waits for stderr:
+/// It runs until Ctrl-C or SIGTERM, hands its leadership over, seals its large files for a quick
+/// start, and ends. That may take eight seconds; a second signal ends it at once.
+/// Logs go to stderr; HIGHWATER_LOG=debug says more. The node never waits for stderr:
 /// beyond 4 MiB that it has not taken, lines are dropped and counted.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

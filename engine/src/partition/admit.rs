@@ -106,7 +106,7 @@ impl Partition {
         if !self.is_leader() {
             return Err(self.not_leader());
         }
-        if self.waiting.is_full() || self.waits_for_disk(env.backlogs) {
+        if env.is_stopping || self.waiting.is_full() || self.waits_for_disk(env.backlogs) {
             return Ok(Admitted::NoRoom);
         }
         match &mut queued.what {

@@ -82,6 +82,8 @@ pub(crate) struct Env<'a, S: Storage> {
     pub(crate) now: Now,
     /// Whether what the wall clock calls old is not to be believed (F30).
     pub(crate) is_wall_doubted: bool,
+    /// Whether the shard is about to end, and so proposes nothing more.
+    pub(crate) is_stopping: bool,
     /// How long a [round](spare) lasts.
     pub(crate) spare_follower_interval: Duration,
     pub(crate) store: &'a mut Store<S>,

@@ -294,7 +294,12 @@ impl Partition {
         }
     }
 
-    fn transfer<S: Storage>(&mut self, env: &Env<'_, S>, to: Option<NodeId>) -> OpResult {
+    /// Begins to hand over, to the best successor unless one is named.
+    pub(crate) fn transfer<S: Storage>(
+        &mut self,
+        env: &Env<'_, S>,
+        to: Option<NodeId>,
+    ) -> OpResult {
         let Some(to) = to.or_else(|| self.best_successor()) else {
             return Err(OpError::Busy("nobody could take over"));
         };

@@ -32,7 +32,7 @@ impl Partition {
     pub(super) fn look_for_surplus<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         self.retention_due = env.now.monotonic + INTERVAL;
         let is_any_full = std::mem::take(&mut self.was_follower_busy) || self.is_disk_full;
-        if !self.raft.leads_with_commit() {
+        if !self.raft.leads_with_commit() || env.is_stopping {
             return;
         }
         let owed = self.is_log_start_ahead.then_some(self.log_start_offset);

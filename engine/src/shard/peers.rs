@@ -145,6 +145,9 @@ impl<S: Storage, V: Service> Shard<S, V> {
             self.counters.sections_ignored += 1;
             return;
         }
+        if self.stop.as_ref().is_some_and(|it| it.ignores(&section)) {
+            return;
+        }
         match section {
             Section::Beats(beats) => self.beats_received(now, from, from_shard, session, beats),
             Section::BeatAnswers(answers) => {

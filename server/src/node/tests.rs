@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 struct Cluster {
     nodes: Vec<Node>,
     _ports: ReservedPorts,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Cluster {
@@ -51,7 +51,7 @@ impl Cluster {
         Self {
             nodes: nodes.collect(),
             _ports: ports,
-            _folder: folder,
+            folder,
         }
     }
 

@@ -448,6 +448,15 @@ impl Cluster {
         self.nodes[&NodeId(number)].shard.is_alone()
     }
 
+    pub(super) fn stop(&mut self, number: u32, seal_bytes_min: u64) {
+        let now = self.clock();
+        self.shard(NodeId(number)).stop(now, seal_bytes_min);
+    }
+
+    pub(super) fn has_stopped(&self, number: u32) -> bool {
+        self.nodes[&NodeId(number)].shard.has_stopped()
+    }
+
     /// The node ends, and the others notice.
     pub(super) fn end(&mut self, number: u32) {
         self.cut(number);

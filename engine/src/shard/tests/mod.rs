@@ -19,6 +19,7 @@ mod retention;
 mod room;
 mod spare;
 mod stalling;
+mod stop;
 mod windows;
 
 use std::time::Duration;

@@ -109,3 +109,19 @@ async fn an_append_that_waits_its_turn_ends_with_the_node() {
         Poll::Ready(Err(NodeError::Failed(_)))
     ));
 }
+
+#[tokio::test]
+async fn a_stop_seals_a_large_last_file() {
+    let cluster = Cluster::start(1, &[]);
+    let (node, partition) = cluster.leader_of_a_topic().await;
+    let group = node.locate(&partition).await.unwrap();
+    let records = [NewRecord::new("UA", vec![7; 900_000])];
+    for _ in 0..10 {
+        node.append(&partition, &records).await.unwrap();
+    }
+    node.stop().unwrap();
+    let folder = format!("node-0/data/groups/{}", group.0);
+    let files = std::fs::read_dir(cluster.folder.path().join(folder)).unwrap();
+    let last = files.map(|it| it.unwrap().path()).max().unwrap();
+    assert!(last.metadata().unwrap().permissions().readonly());
+}

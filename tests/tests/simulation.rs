@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use highwater_engine::testing::{Plan, Profile, REACHABLE, Report, World};
+use highwater_engine::testing::{FaultKind, Plan, Profile, REACHABLE, Report, World};
 use highwater_tests::sim::{RECHECK_EVERY, Work, hash_elsewhere, nodes_of_seed, run_seed};
 
 /// Runs a plan, or says how to repeat it.
@@ -41,6 +41,13 @@ fn check_all(
 
 fn swarm(seed: u64) -> Plan {
     Plan::new(seed, nodes_of_seed(seed), Profile::Swarm)
+}
+
+/// For seeds that showed something in a world without them.
+fn without_stops(mut plan: Plan) -> Plan {
+    plan.faults
+        .retain(|it| !matches!(it.kind, FaultKind::Stop { .. }));
+    plan
 }
 
 /// All that must hold in the judged figures: 500 seeds, each of a minute at least, which do work
@@ -103,14 +110,14 @@ fn seeds_that_have_shown_a_bug_are_clean() {
         (503_891, 3),
     ];
     for (seed, nodes) in found {
-        check(&Plan::new(seed, nodes, Profile::Swarm));
+        check(&without_stops(Plan::new(seed, nodes, Profile::Swarm)));
     }
 }
 
 /// Frames are lost so often that twelve shards repeat their questions faster than group 0 commits.
 #[test]
 fn a_slow_controller_is_not_buried_under_repeated_questions() {
-    let report = check(&swarm(68_000_454));
+    let report = check(&without_stops(swarm(68_000_454)));
     assert!(
         matches!(Work::of(&report), Work::Enough),
         "{}",
@@ -122,9 +129,9 @@ fn a_slow_controller_is_not_buried_under_repeated_questions() {
 #[test]
 fn who_has_lost_too_much_refuses_and_does_not_lie() {
     // The only copy of a node has rotted, and it says so.
-    check(&Plan::new(4, 1, Profile::Beyond));
+    check(&without_stops(Plan::new(4, 1, Profile::Beyond)));
     // All are damaged, so it runs for longer than its records are kept.
-    check(&Plan::new(303, 3, Profile::Beyond));
+    check(&without_stops(Plan::new(303, 3, Profile::Beyond)));
     let beyond = |seed| Plan::new(seed, nodes_of_seed(seed), Profile::Beyond);
     let runs = check_all(beyond, 1..31);
     let rot = runs.iter().map(|(_, it)| it.faults.get("bit rot"));

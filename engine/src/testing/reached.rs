@@ -136,6 +136,7 @@ pub const REACHABLE: &[&str] = &[
     "a journal is written",
     "a follower serves a read",
     "a node cannot start for want of room",
+    "a node has stopped in order",
     "a node is refused with an empty disk",
     "a node starts with torn writes",
     "a replica is in quarantine",

@@ -34,6 +34,13 @@ pub enum FaultKind {
         /// How long until it is started again.
         down: Duration,
     },
+    /// Nodes are stopped in order; the power of each goes off when it has done so.
+    Stop {
+        /// Which.
+        nodes: Vec<NodeId>,
+        /// How long from then until it is started again.
+        down: Duration,
+    },
     /// A node does nothing for a while, then finds all that came meanwhile (F04).
     Pause {
         /// Which.
@@ -146,6 +153,7 @@ impl FaultKind {
         match self {
             FaultKind::PowerCut { .. } => "power cut",
             FaultKind::Kill { .. } => "kill",
+            FaultKind::Stop { .. } => "stop",
             FaultKind::Pause { .. } => "pause",
             FaultKind::Cut { .. } => "cut",
             FaultKind::Flap { .. } => "flapping link",
@@ -217,6 +225,10 @@ pub(super) fn draw(plan: &Plan) -> Vec<Fault> {
     add(disk, "kill", 9_000, &|rng| FaultKind::Kill {
         node: any(rng),
         down: millis(rng, 10, 3_000),
+    });
+    add(disk, "stop", 20_000, &|rng| FaultKind::Stop {
+        nodes: some_nodes(rng, nodes),
+        down: millis(rng, 10, 1_000),
     });
     add(true, "pause", 9_000, &|rng| FaultKind::Pause {
         node: any(rng),

@@ -95,6 +95,8 @@ struct Node {
     last_known_wall_ms: Option<i64>,
     /// It does nothing until then.
     paused: Option<Duration>,
+    /// It is stopping, and will be down for so long.
+    stopping: Option<Duration>,
     /// Its own disk is away.
     is_emptied: bool,
 }
@@ -364,6 +366,7 @@ impl World {
                 life: 0,
                 last_known_wall_ms: None,
                 paused: None,
+                stopping: None,
                 is_emptied: false,
             };
             self.nodes.insert(id, node);
@@ -570,6 +573,7 @@ impl World {
             self.output(at, output)?;
         }
         self.outputs = outputs;
+        self.end_if_stopped(at.node);
         if turn.more {
             self.report.reached.hit("a turn leaves work for the next");
             self.wake(at, self.now + Duration::from_micros(1));

@@ -193,6 +193,7 @@ impl World {
     pub(super) fn is_at_rest(&self) -> bool {
         let placed = self.placed();
         self.clients.iter().all(|seated| seated.client.is_done())
+            && self.nodes.values().all(|node| node.stopping.is_none())
             && placed
                 .iter()
                 .all(|(group, nodes)| self.is_settled(*group, nodes))

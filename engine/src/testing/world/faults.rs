@@ -94,6 +94,9 @@ impl World {
                 self.kill(node);
                 self.after(down, Event::Restart { node });
             }
+            FaultKind::Stop { nodes, down } => {
+                nodes.into_iter().for_each(|node| self.stop(node, down));
+            }
             FaultKind::Pause { node, lasts } => self.pause(node, lasts),
             FaultKind::Cut {
                 node,

@@ -161,7 +161,7 @@ impl World {
 }
 
 fn is_up(node: &Node) -> bool {
-    node.is_alive() && node.paused.is_none()
+    node.is_alive() && node.paused.is_none() && node.stopping.is_none()
 }
 
 fn has_disk(node: &Node) -> bool {

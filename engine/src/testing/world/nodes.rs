@@ -205,6 +205,30 @@ impl World {
         }
     }
 
+    /// A node begins to stop, and seals all its files, however small.
+    pub(super) fn stop(&mut self, id: NodeId, down: Duration) {
+        let node = self.nodes.get_mut(&id).expect("nodes stay");
+        node.stopping = node.is_alive().then_some(down);
+        for running in &mut node.shards {
+            running.shard.stop(node.clock.at(self.now), 0);
+            running.rests_until = Duration::ZERO;
+        }
+        for shard in (0..self.plan.shards_of(id)).map(ShardId) {
+            self.wake(super::Place { node: id, shard }, self.now);
+        }
+    }
+
+    pub(super) fn end_if_stopped(&mut self, id: NodeId) {
+        let node = &self.nodes[&id];
+        if let Some(down) = node.stopping
+            && node.shards.iter().all(|it| it.shard.has_stopped())
+        {
+            self.report.reached.hit("a node has stopped in order");
+            self.power_cut(id);
+            self.after(down, Event::Restart { node: id });
+        }
+    }
+
     /// A node ends; false if it was dead.
     fn die(&mut self, id: NodeId) -> bool {
         if !self.nodes[&id].is_alive() {
@@ -217,6 +241,7 @@ impl World {
         node.last_known_wall_ms = Some(known.known_wall_ms(node.clock.at(now)));
         node.shards.clear();
         node.paused = None;
+        node.stopping = None;
         self.turns.remove_all(id);
         self.trace.note(self.now, || format!("{id} dies"));
         for peer in (1..=self.plan.nodes).map(NodeId).filter(|&peer| peer != id) {

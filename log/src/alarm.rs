@@ -77,6 +77,9 @@ pub enum Damage {
     /// A file of the log that was removed under a running store, met by a reader.
     #[error("the file is gone: put it back, or start the node again")]
     Gone,
+    /// The log's last file, of which the journal knows, is not there at a start.
+    #[error("the file is missing, and was in use")]
+    Missing,
     /// Bytes between frames, or behind them, that are not zero and no frame.
     #[error("bytes that belong to no frame")]
     Garbage,

@@ -32,6 +32,8 @@ pub(crate) enum Mistake {
     TornAnywhere,
     /// A quarantine never reaches the log's end.
     TailAlwaysVerified,
+    /// What lies before a hole between two files is believed, whatever lay in that.
+    HoleHidesNoCut,
 }
 
 /// How to classify: by the rule, or in tests by the rule with a mistake in it.
@@ -117,6 +119,8 @@ pub(crate) struct Fault {
 /// What is wrong with a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FaultKind {
+    /// The journal knows of the file, and it is not there.
+    Missing,
     /// The identity block is corrupt.
     Identity,
     /// The `begin` frame is corrupt.
@@ -220,6 +224,9 @@ impl<'a> Classification<'a> {
         }
         let top = *walk.last().expect("the walk has a first file");
         let (last, torn, reaches_end) = self.check_top(top, durable);
+        if !reaches_end && !self.whole {
+            self.check_above(top);
+        }
         let before_first = self.before_first(lowest);
         self.spread_to_whole_group();
         self.finish(walk, before_first, last, durable, torn, reaches_end)
@@ -378,6 +385,25 @@ impl<'a> Classification<'a> {
             self.fault(upper, FaultKind::Diverged(before));
             self.whole = true;
         }
+        if missing_before && !planted!(self.rule, HoleHidesNoCut) {
+            self.check_between(lower, upper);
+        }
+    }
+
+    /// No chain leads from `lower` to `upper`. If what is missing lay in a file between them, that may have begun
+    /// with a cut: then the last entries of `lower` verify, and are not the log's. Only a footer would know.
+    fn check_between(&mut self, lower: usize, upper: usize) {
+        if let Some(bad) = (lower + 1..upper).rfind(|&at| self.standings[at] == Standing::Unused) {
+            self.fault(bad, FaultKind::Begin);
+            self.whole = true;
+        }
+        let (lower, upper) = (&self.view.files[lower], &self.view.files[upper]);
+        if let Content::Frames(frames) = &lower.content {
+            // Numbers are missing in sound logs, too. No leader takes back what is of its own term.
+            let of_run = frames.run.last().map_or(begin_of(lower).term, |it| it.term);
+            let term = frames.beyond.last().map_or(of_run, |it| it.term);
+            self.whole |= lower.sequence.next() < upper.sequence && term < begin_of(upper).term;
+        }
     }
 
     /// The chain at an entry, if the entry is good (or is the one before the file's first).
@@ -428,6 +454,18 @@ impl<'a> Classification<'a> {
             (through, None, false)
         } else {
             (accepted, None, true)
+        }
+    }
+
+    /// The journal's position must not lie above the last file. If that is long enough all the same, the one
+    /// that is gone has cut it, and nobody knows where.
+    fn check_above(&mut self, top: usize) {
+        if let Some(SyncedPosition { sequence, .. }) = self.position_claim()
+            && sequence > self.view.files[top].sequence
+        {
+            let kind = FaultKind::Missing;
+            self.faults.push(Fault { sequence, kind });
+            self.whole = true;
         }
     }
 

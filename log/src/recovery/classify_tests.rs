@@ -19,6 +19,7 @@ impl File {
             reason,
             first: LogIndex(first),
             chain: Chain(first - 1),
+            term: Term(1),
         });
         File(FileView {
             sequence: Sequence(sequence),
@@ -358,6 +359,42 @@ fn an_alarm_above_a_bad_begin_takes_the_whole_group() {
             .claiming_beyond(5),
     ];
     assert_eq!(holes(&judge(None, &files)), Some((1, vec![], true)));
+}
+
+#[test]
+fn a_hole_across_a_bad_begin_takes_the_whole_group() {
+    let files = [
+        File::base(1, 1).through(3),
+        File::bad_begin(2),
+        File::roll(3, 6),
+    ];
+    let verdict = judge(None, &files);
+    assert_eq!(holes(&verdict), Some((1, vec![], true)));
+    assert_eq!(verdict.files[1], FileVerdict::Unused, "it is not unlinked");
+}
+
+#[test]
+fn a_file_that_is_gone_may_have_cut_what_is_unsealed_and_of_an_earlier_term() {
+    let is_whole = |lower: &File, sequence, term| {
+        let mut upper = File::roll(sequence, 6);
+        upper.frames().begin.as_mut().unwrap().term = Term(term);
+        holes(&judge(None, &[lower.clone(), upper]))
+            .unwrap()
+            .1
+            .is_empty()
+    };
+    let unsealed = File::base(1, 1).through(3);
+    assert!(is_whole(&unsealed, 3, 2));
+    assert!(!is_whole(&unsealed, 3, 1));
+    assert!(!is_whole(&unsealed, 2, 2));
+    assert!(!is_whole(&File::sealed(1, Reason::Base, 1, 3), 3, 2));
+}
+
+#[test]
+fn what_the_last_file_had_cut_does_not_stand_in_for_it_when_it_is_gone() {
+    let verdict = judge(Some((2, 4)), &[File::base(1, 1).through(5)]);
+    assert_eq!(holes(&verdict), Some((1, vec![], true)));
+    assert_eq!(verdict.faults[0].kind, FaultKind::Missing);
 }
 
 #[test]

@@ -409,6 +409,7 @@ fn fault_alarm(group: GroupId, files: &[FileImage], fault: &Fault, verdict: &Ver
         Body::Unread => 0,
     });
     let (offset, damage) = match fault.kind {
+        FaultKind::Missing => (0, Damage::Missing),
         FaultKind::Identity => (0, Damage::Identity),
         FaultKind::Begin => (first_frame, Damage::Begin),
         FaultKind::Diverged(index) => (first_frame, Damage::Diverged { index }),

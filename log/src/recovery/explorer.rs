@@ -84,6 +84,13 @@ const ROTTEN_CUTS: Bounds = Bounds {
     ..NOTHING
 };
 
+/// A cut that is followed by more entries than it has taken back, and by another file.
+const ROTTEN_MIDDLE: Bounds = Bounds {
+    entries: 3,
+    cuts: 1,
+    ..ROTTEN_APPENDS
+};
+
 const ROTTEN_POSITIONS: Bounds = Bounds {
     entries: 2,
     cuts: 1,
@@ -132,6 +139,11 @@ fn rot_among_appends_is_found() {
 #[test]
 fn rot_among_cuts_is_found() {
     check("rotten cuts", ROTTEN_CUTS, 550_000);
+}
+
+#[test]
+fn rot_in_a_cut_brings_nothing_back() {
+    check("rotten middle", ROTTEN_MIDDLE, 3_000_000);
 }
 
 #[test]
@@ -220,6 +232,7 @@ fn mistakes_in_the_rule_are_found() {
     find_mistake(Mistake::PositionIgnored, ROTTEN_POSITIONS);
     find_mistake(Mistake::TornAnywhere, ROTTEN_APPENDS);
     find_mistake(Mistake::TailAlwaysVerified, ROTTEN_APPENDS);
+    find_mistake(Mistake::HoleHidesNoCut, ROTTEN_MIDDLE);
 }
 
 #[test]

@@ -66,6 +66,8 @@ pub(crate) struct BeginView {
     pub(crate) first: LogIndex,
     /// The chain before it.
     pub(crate) chain: Chain,
+    /// The term of the entry before the first.
+    pub(crate) term: Term,
 }
 
 impl BeginView {
@@ -75,6 +77,7 @@ impl BeginView {
             reason,
             first: start.first(),
             chain: start.chain,
+            term: start.before.term,
         }
     }
 }

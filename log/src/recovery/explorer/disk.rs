@@ -204,6 +204,8 @@ impl File {
                 reason: begin.reason,
                 first: index(begin.first),
                 chain: chain(begin.chain),
+                // The least: a higher one could only widen a quarantine.
+                term: Term(0),
             });
             next = Some((begin.first, begin.chain));
         }

@@ -10,6 +10,7 @@ mod corruption;
 mod crash;
 mod crash_images;
 mod crash_table;
+mod cuts;
 mod forgery;
 mod growth;
 mod inspect;

@@ -191,7 +191,7 @@ impl Group {
     pub(crate) fn finish_files(&mut self) {
         assert!(self.is_idle(), "no write needs them");
         self.let_go_of_next_file();
-        // A start does not look for its owner's state in the footer of a file without entries.
+        // A start does not look for its owner's state in the footer of a last file without entries.
         let has_entries = self.segments.last().is_some_and(|it| it.end != it.start);
         if has_entries && !matches!(self.preparing, Preparing::Growing { .. }) {
             self.close_active();

@@ -39,7 +39,7 @@ pub struct RecoveredGroup {
     /// Its epoch history.
     pub epochs: Vec<Epoch>,
     /// Its owner's state, from the last footer that has one, or from the base that the log
-    /// begins with.
+    /// begins with. Damage may have taken it: then nothing says what lay before `start`.
     pub snapshot: Option<Snapshot>,
     /// The good entries behind the snapshot, ascending.
     pub replay: Vec<Replayed>,
@@ -96,11 +96,13 @@ pub(crate) fn build_group(image: &GroupImage, record: GroupRecord) -> Group {
     group.marks = Marks::new(group.start);
     group.end = group.start;
     if !whole {
-        for (file, first, last) in visible {
-            take_file(&mut group, file, first, last.min(image.verdict.last));
+        for (file, last) in visible {
+            take_file(&mut group, file, last, image.verdict.last);
         }
     }
     group.epochs.forget_before(group.start.first());
+    // The lowest footer knows terms of entries that a quarantine has given up.
+    group.epochs.cut(group.end.first());
     suspect_bad_begins(&mut group, image, record.quarantine);
     take_holes(&mut group, image, record.quarantine);
     finish(&mut group, image);
@@ -124,11 +126,11 @@ fn is_whole(image: &GroupImage) -> bool {
     quarantine.is_some_and(|holes| holes.ranges.is_empty())
 }
 
-fn visible_files(image: &GroupImage) -> Vec<(&FileImage, LogIndex, LogIndex)> {
+fn visible_files(image: &GroupImage) -> Vec<(&FileImage, LogIndex)> {
     let files = image.files.iter().zip(&image.verdict.files);
     files
         .filter_map(|(file, verdict)| match *verdict {
-            FileVerdict::Visible { first, last } => Some((file, first, last)),
+            FileVerdict::Visible { last, .. } => Some((file, last)),
             FileVerdict::Unused | FileVerdict::Hidden | FileVerdict::Corrupt => None,
         })
         .collect()
@@ -178,8 +180,9 @@ fn initial_epochs(lowest: &FileImage, start: &Position) -> Epochs {
     epochs
 }
 
-/// Takes a file's entries from `first` through `last` into the log.
-fn take_file(group: &mut Group, file: &FileImage, first: LogIndex, last: LogIndex) {
+/// Takes a file's entries through `last` into a log that ends with `log_last`.
+fn take_file(group: &mut Group, file: &FileImage, last: LogIndex, log_last: LogIndex) {
+    let last = last.min(log_last);
     let (Ok(identity), Some(start)) = (&file.identity, file.start()) else {
         unreachable!("a visible file has a good identity and begin");
     };
@@ -188,7 +191,8 @@ fn take_file(group: &mut Group, file: &FileImage, first: LogIndex, last: LogInde
         // What lies before this file is bad at its end, or gone; the file knows where that is.
         skip_hole(group, &start);
     }
-    if last < first {
+    // One without entries stays if the log goes on behind it: retention must not take those above it first.
+    if log_last < start.first() {
         group.unused.push(file.sequence);
         return;
     }

@@ -54,7 +54,7 @@ impl<S: Storage> Store<S> {
     }
 
     /// Moves the log start to a committed offset, and lets go of whole sealed files below
-    /// it, oldest first. The newest file with a snapshot stays: what it carries is needed at
+    /// it, oldest first. The newest file with entries and a snapshot stays: what it carries is needed at
     /// the next start. Gives the log's first index then.
     ///
     /// Files with holes go too, once all holes are below the log start and a file behind them is sealed. That
@@ -105,7 +105,9 @@ impl<S: Storage> Store<S> {
 
 fn files_to_retire(state: &Group, offset: Offset) -> usize {
     let segments = &state.segments;
-    let newest_snapshot = segments.iter().rposition(|it| it.snapshot_at.is_some());
+    // A cut right behind a file without entries hides that, sealed or not.
+    let is_lasting = |it: &Segment| it.snapshot_at.is_some() && it.end != it.start;
+    let newest_snapshot = segments.iter().rposition(is_lasting);
     let is_spoken_for = |&behind: &usize| newest_snapshot >= Some(behind) && !state.sealing;
     let (least, most) = match state.record.quarantine {
         None => (0, segments.len()),
@@ -122,7 +124,8 @@ fn files_to_retire(state: &Group, offset: Offset) -> usize {
     let below = segments[least..most].iter().take_while(|segment| {
         segment.state == SegmentState::Sealed && segment.end.offset <= offset
     });
-    (least + below.count()).min(newest_snapshot.unwrap_or(usize::MAX))
+    let needed = newest_snapshot.or(segments.iter().position(|it| it.snapshot_at.is_some()));
+    (least + below.count()).min(needed.unwrap_or(usize::MAX))
 }
 
 fn bytes_of(segment: &Segment) -> u64 {

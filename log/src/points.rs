@@ -190,10 +190,9 @@ impl Points {
         self.last_where(|point| point.offset <= offset)
     }
 
-    /// Where to start reading for the first entry whose timestamp is at least `timestamp`.
+    /// Where to start reading for the first entry whose timestamp is at least `timestamp`, unless at the front.
     pub(crate) fn for_timestamp(&self, timestamp: i64) -> Option<&Point> {
         self.last_where(|point| point.timestamp < timestamp)
-            .or(self.points.first())
     }
 
     /// The entry whose frame has the byte at `position`, and where that frame lies, if points stand on
@@ -273,7 +272,7 @@ mod tests {
         assert_eq!(index(points.for_offset(Offset(50))), Some(5));
         assert_eq!(index(points.for_timestamp(500)), Some(3));
         assert_eq!(index(points.for_timestamp(501)), Some(5));
-        assert_eq!(index(points.for_timestamp(i64::MIN)), Some(1));
+        assert_eq!(index(points.for_timestamp(i64::MIN)), None);
     }
 
     #[test]

@@ -3,16 +3,9 @@
 
 use std::time::Duration;
 
+use crate::common::seeds;
 use crate::common::world::World;
 use highwater_log::storage::Faults;
-
-/// Another range of seeds is given at build time, by `HIGHWATER_SEED_FROM` and
-/// `HIGHWATER_SEEDS`: `HIGHWATER_SEED_FROM=17 HIGHWATER_SEEDS=18` repeats one of them.
-fn seeds() -> std::ops::Range<u64> {
-    let number = |text: Option<&str>, default| text.map_or(default, |text| text.parse().unwrap());
-    let from = number(std::option_env!("HIGHWATER_SEED_FROM"), 0);
-    from..number(std::option_env!("HIGHWATER_SEEDS"), 60)
-}
 
 /// Runs a seed; gives how often the disk failed.
 fn run(seed: u64, faults: &Faults) -> usize {
@@ -27,7 +20,7 @@ fn run(seed: u64, faults: &Faults) -> usize {
 
 #[test]
 fn random_histories_survive_crashes() {
-    for seed in seeds() {
+    for seed in seeds(60) {
         assert_eq!(run(seed, &Faults::default()), 0);
     }
 }
@@ -44,7 +37,7 @@ fn slow_disks_that_overtake_themselves_and_run_full_lose_nothing() {
         no_resources: 0.05,
         ..Faults::default()
     };
-    for seed in seeds() {
+    for seed in seeds(60) {
         assert_eq!(run(seed, &faults), 0, "a full disk is no failure");
     }
 }
@@ -58,6 +51,6 @@ fn a_failed_write_or_sync_closes_the_store_and_loses_nothing() {
         entry_error: 0.01,
         ..Faults::default()
     };
-    let failures: usize = seeds().map(|seed| run(seed, &faults)).sum();
+    let failures: usize = seeds(60).map(|seed| run(seed, &faults)).sum();
     assert!(failures > 0, "the disk never failed");
 }

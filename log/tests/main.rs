@@ -23,6 +23,7 @@ mod recycling;
 mod removal;
 mod repair;
 mod sealing;
+mod searches;
 mod shards;
 mod shortages;
 mod start;

@@ -20,7 +20,7 @@ impl<S: Storage> Store<S> {
     /// # Errors
     ///
     /// [`ReadError::BelowStart`] and [`ReadError::BeyondEnd`] if the log does not hold it,
-    /// [`ReadError::Quarantined`] if it lies in a hole between two files.
+    /// [`ReadError::Quarantined`] if it lies in a hole at the end of a file, or between two.
     pub fn index_of_offset(&self, group: GroupId, offset: Offset) -> Result<LogIndex, ReadError> {
         let state = self.readable(group)?;
         if offset < state.start.offset {
@@ -41,23 +41,20 @@ impl<S: Storage> Store<S> {
         let at = state
             .segments
             .partition_point(|segment| segment.end.offset <= offset);
-        let segment = state
-            .segments
-            .get(at)
-            .expect("a file holds what is not in memory");
-        if offset < segment.start.offset {
+        let segment = state.segments.get(at);
+        let Some(segment) = segment.filter(|it| it.start.offset <= offset) else {
             // It was at the end of the file below, or in a file that is gone. What follows it
             // is not what was asked for.
             let below = at.checked_sub(1).map(|below| state.segments[below].end);
             let first = below.unwrap_or(state.start).first();
             return Err(ReadError::Quarantined { first });
-        }
+        };
         let point = segment.points.for_offset(offset);
         Ok(point.map_or(segment.start.first(), |point| point.index))
     }
 
     /// The first batch from the log start on whose largest timestamp is at or above `timestamp`; nothing if all are
-    /// older.
+    /// older. Batches in a hole that a start has found may be passed, since their times are not known.
     ///
     /// # Errors
     ///
@@ -175,7 +172,7 @@ fn file_with(state: &Group, timestamp: i64, behind: Option<Sequence>) -> Option<
     let mut files = state.segments.iter().filter(|segment| {
         let later = behind.is_none_or(|behind| segment.sequence > behind);
         let synced = segment.start.before.index < state.synced;
-        later && synced && has_records(state, segment) && !segment.points.as_slice().is_empty()
+        later && synced && has_records(state, segment)
     });
     let found = files.find(|segment| segment.points.largest_timestamp() >= timestamp);
     found.map(|segment| segment.sequence)

@@ -46,6 +46,8 @@ pub(super) struct ReadJob {
     salt: u64,
     /// How often the group had been cut when the read began.
     cuts: u64,
+    /// What was synced before the disk was last asked. Its answer may lack what was synced since.
+    synced: LogIndex,
     /// Where the file's index says to begin.
     point: u64,
     /// Where the next frame starts.
@@ -238,7 +240,12 @@ impl<S: Storage> Store<S> {
         let segment = segment.expect("the caller chose one of the group's files");
         let point = segment.points.for_timestamp(timestamp);
         let start = segment.points.for_offset(state.log_start_offset);
-        let position = point.into_iter().chain(start).map(|it| it.position).max();
+        let point = point.into_iter().chain(start).max_by_key(|it| it.index);
+        if point.is_some_and(|it| it.index > state.synced) {
+            return self.search_behind(group, sequence, timestamp, ticket);
+        }
+        // The index lacks a first entry that was a hole at a start.
+        let position = point.map(|it| it.position).or(segment.first_entry_at());
         let goal = Goal::Timestamp(timestamp);
         let job = new_job(state, segment, ticket, goal, Begin::AtOnce, position);
         self.start_read(job);
@@ -396,11 +403,14 @@ impl<S: Storage> Store<S> {
         let Some(segment) = state.segment(job.sequence) else {
             return Parsed::Done(Err(ReadError::Cut));
         };
+        let last = segment.last().min(job.synced);
+        let has_grown = last < segment.last().min(state.synced);
+        job.synced = state.synced;
         let mut walk = Walk {
             bytes,
             start,
             salt: job.salt,
-            last: segment.last().min(state.synced),
+            last,
             position: job.position,
             bad_at: job.bad_at,
             passed_bad_at: None,
@@ -433,6 +443,11 @@ impl<S: Storage> Store<S> {
                         .set((job.group, job.sequence, next.name()), position);
                 }
                 Parsed::Done(Ok(Found::Entries(entries)))
+            }
+            // What came meanwhile may have left the cache already.
+            Walked::Timestamp(None) if has_grown => {
+                job.position = position;
+                Parsed::More
             }
             Walked::Timestamp(found) => {
                 if let Some(name) = found.map(|it| Name::Offset(it.offset)) {
@@ -688,6 +703,7 @@ fn new_job(
         sequence: segment.sequence,
         salt: segment.salt,
         cuts: state.cuts,
+        synced: state.synced,
         point: position,
         position,
         is_guess: false,

@@ -15,9 +15,9 @@ use highwater_log::format::frame::{FrameHeader, FrameKind};
 use highwater_log::storage::{MemoryDisk, MemoryStorage, Storage};
 use highwater_log::{
     Base, Chain, ClusterId, Directory, DirectoryFormat, Entry, EntryId, EntryKind, Event, Expected,
-    GroupConfig, GroupId, HardState, Incarnation, LogIndex, NewEntry, NodeId, OpenError, Read,
-    ReadError, Recovered, RecoveredGroup, SEGMENT_BYTES_MIN, Snapshot, Store, StoreConfig, Term,
-    Ticket, WriteId,
+    GroupConfig, GroupId, HardState, Incarnation, LogIndex, Lookup, NewEntry, NodeId, OpenError,
+    Read, ReadError, Recovered, RecoveredGroup, SEGMENT_BYTES_MIN, Snapshot, Store, StoreConfig,
+    Term, Ticket, WriteId,
 };
 use highwater_record::{Budget, Buffer, BufferMut, BufferPool, Offset, crc32c};
 
@@ -36,6 +36,14 @@ pub(crate) fn directory_format() -> DirectoryFormat {
 
 pub(crate) fn format(disk: &MemoryDisk) {
     Directory::format(&mut MemoryStorage::new(disk), &directory_format()).unwrap();
+}
+
+/// So many seeds. Another range is given at build time, by `HIGHWATER_SEED_FROM` and
+/// `HIGHWATER_SEEDS`: `HIGHWATER_SEED_FROM=17 HIGHWATER_SEEDS=18` repeats one of them.
+pub(crate) fn seeds(count: u64) -> std::ops::Range<u64> {
+    let number = |text: Option<&str>, default| text.map_or(default, |text| text.parse().unwrap());
+    let from = number(std::option_env!("HIGHWATER_SEED_FROM"), 0);
+    from..number(std::option_env!("HIGHWATER_SEEDS"), count)
 }
 
 pub(crate) fn pool() -> BufferPool {
@@ -299,6 +307,29 @@ impl<S: Storage> Node<S> {
         let ticket = Ticket(self.next_ticket);
         let read = self.store.read_in_turn(group, offset, max_bytes, ticket)?;
         self.finish(read, ticket)
+    }
+
+    /// The index of the first batch that is no older than `timestamp`.
+    pub(crate) fn search(
+        &mut self,
+        group: GroupId,
+        timestamp: i64,
+    ) -> Result<Option<u64>, ReadError> {
+        let found = match self
+            .store
+            .offset_for_timestamp(group, timestamp, Ticket(0))?
+        {
+            Lookup::Ready(found) => found,
+            Lookup::Pending => {
+                self.settle();
+                let done = self.events.iter().rev().find_map(|event| match event {
+                    Event::TimestampDone { result, .. } => Some(result.clone()),
+                    _ => None,
+                });
+                done.unwrap()?
+            }
+        };
+        Ok(found.map(|it| it.index.0))
     }
 
     fn finish(&mut self, read: Read, ticket: Ticket) -> Result<Vec<Entry>, ReadError> {

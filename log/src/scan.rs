@@ -14,7 +14,7 @@ use crate::format::frame::{
     header_with_salt,
 };
 use crate::format::{BLOCK, FormatFault};
-use crate::ids::GroupId;
+use crate::ids::{GroupId, LogIndex};
 use crate::points::Points;
 use crate::recovery::view::{Found, Frames, Mark};
 use crate::storage::StorageError;
@@ -305,6 +305,9 @@ impl<'a, R: ReadAt> Scanner<'a, R> {
         while let Some(header) = self.next_header()? {
             let at = self.position;
             self.scan.written_end = self.scan.written_end.max(at + HEADER_LEN_U64);
+            if self.lies_in_gap(&header) && self.body(&header, at, |_| ())?.is_some() {
+                self.forget_from(header.index);
+            }
             if self.is_misplaced(&header) {
                 self.position += FRAME_ALIGN_U64;
                 continue;
@@ -324,6 +327,35 @@ impl<'a, R: ReadAt> Scanner<'a, R> {
         let written_end = self.scan.written_end.next_multiple_of(FRAME_ALIGN_U64);
         self.scan.written_end = written_end.min(self.len.max(self.of.first_frame));
         Ok(())
+    }
+
+    /// Whether a header names an entry that a gap further in front was thought to lack, or to end with. Then a disk
+    /// has written what ended that gap in the wrong place (F15). A [repair](crate::repair::survey) must judge alike:
+    /// of entries that only it finds good, nobody would learn terms and producers.
+    fn lies_in_gap(&self, header: &FrameHeader) -> bool {
+        let found = &self.scan.frames.beyond;
+        let (before, behind) = found.split_at(found.partition_point(|it| it.index < header.index));
+        let is_gap = match (before.last(), behind.first()) {
+            (_, None) => false,
+            (None, Some(_)) => self
+                .scan
+                .end
+                .is_some_and(|end| end.before.index < header.index),
+            (Some(before), Some(behind)) => {
+                before.index.next() < behind.index || !before.good || !behind.good
+            }
+        };
+        is_gap && header.kind.entry().is_some()
+    }
+
+    /// Their watermarks still count: they were written, wherever.
+    fn forget_from(&mut self, index: LogIndex) {
+        let Scan { frames, replay, .. } = &mut self.scan;
+        frames
+            .beyond
+            .truncate(frames.beyond.partition_point(|it| it.index < index));
+        replay.truncate(replay.partition_point(|it| it.id.index < index));
+        self.scan.points.cut(index);
     }
 
     /// Whether a header names an entry that lies further in front: a disk has written it here

@@ -303,8 +303,7 @@ impl<S: Storage> Store<S> {
             .expect("it is not unlinked meanwhile");
         state.unlinking = false;
         state.made_bytes = 0;
-        let epochs = job.epochs();
-        let (end, written_end) = (job.end(), job.written_end());
+        let written_end = job.written_end();
         if is_gone && !state.take_made(job.made()) {
             // The group's log has changed: nothing is missing there any more.
             state.hide(vec![sequence]);
@@ -315,17 +314,8 @@ impl<S: Storage> Store<S> {
             return self.close_repair(false);
         };
         let stale = segment.take_copy(written_end, bytes);
-        let is_as_it_was = job.is_in(state);
-        if is_as_it_was {
-            let segment = state.segment_mut(sequence).expect("it was just there");
-            segment.reach(end);
-            if !is_gone {
-                job.points().for_each(|it| segment.points.mend(it));
-            }
-            for (before, filled) in job.filled() {
-                state.marks.fill(before, filled);
-            }
-            state.epochs.mend(&epochs);
+        learn_what_was_filled(state, job);
+        if job.is_in(state) {
             state.suspects.remove(&sequence);
             state.set_holes(covers, &[]);
         }
@@ -413,6 +403,30 @@ impl<S: Storage> Store<S> {
     }
 }
 
+/// Place, terms, chains and times of the entries that a copy has brought back, but for those that were cut while it was
+/// renamed. The repair that follows such a cut finds the file whole, and learns nothing.
+fn learn_what_was_filled(state: &mut Group, job: &RepairJob) {
+    let (_, covered) = job.covers();
+    let holes = state.holes.iter().filter(|&&(first, _)| first <= covered);
+    let in_holes = holes.map(|&(_, last)| last).max().unwrap_or_default();
+    let segment = state.segment_mut(job.sequence).expect("the caller has it");
+    let kept = segment.last().max(in_holes);
+    if kept >= covered {
+        segment.reach(job.end());
+    }
+    if !job.is_gone {
+        job.points().for_each(|it| segment.points.mend(it));
+        segment.points.cut(kept.next());
+    }
+    for (before, filled) in job.filled().filter(|(it, _)| it.before.index <= kept) {
+        let count = filled.partition_point(|it| it.before.index <= kept);
+        state.marks.fill(before, &filled[..count]);
+    }
+    let mut epochs = job.epochs();
+    epochs.retain(|it| it.first_index <= kept);
+    state.epochs.mend(&epochs);
+}
+
 /// What can be done for a group now.
 enum Repairable {
     /// A file is copied, and what it lacks is filled in.
@@ -487,30 +501,29 @@ fn for_hole(state: &Group, first: LogIndex) -> Option<Repairable> {
     let segment = &state.segments[at];
     let limit = limit(state, at);
     if first > limit.before.index {
-        return None;
+        // The file that what is staged begins will say where the hole ends.
+        return (!state.is_idle()).then_some(Repairable::Later);
     }
     if segment.end.first() != first {
         return Some(to_copy(state, segment));
     }
-    let Some(next) = state.segments.get(behind) else {
-        // The file that a cut begins lies behind it soon.
-        let is_last = !state.is_being_cut();
-        return Some(if is_last {
-            to_copy(state, segment)
-        } else {
-            Repairable::Later
-        });
-    };
+    let next = state.segments.get(behind);
+    if next.is_none() && state.is_being_cut() {
+        // The file that the cut begins lies behind it soon.
+        return Some(Repairable::Later);
+    }
+    // If the log ends with the hole, a file without entries has said so.
+    let above = next.map(|it| it.sequence).or(state.unused.first().copied());
     // Behind all that the file has. Its own end may be bad; but a footer, or a number that is
     // missing, says that the entries lay in another.
-    let between = segment.sequence.next().0..next.sequence.0;
+    let between = segment.sequence.next().0..above.map_or(0, |it| it.0);
     let free = between.map(Sequence).find(|&it| !state.names(it));
     match free {
         Some(sequence) => Some(Repairable::Make(Gone {
             sequence,
             before: segment.end,
             behind: limit,
-            bytes: segment.len.max(next.len),
+            bytes: segment.len.max(next.map_or(0, |it| it.len)),
         })),
         None if segment.state == SegmentState::Sealed => Some(Repairable::Later),
         None => Some(to_copy(state, segment)),

@@ -4,6 +4,7 @@
 mod begins;
 mod directories;
 mod fetches;
+mod knowledge;
 mod scrub;
 mod unsupplied;
 mod whole_files;

@@ -47,7 +47,7 @@ pub enum Event {
         group: GroupId,
         /// Which file.
         sequence: Sequence,
-        /// Its last entry.
+        /// Its last entry, until a cut takes that.
         last: LogIndex,
     },
     /// A file has its footer and is immutable.

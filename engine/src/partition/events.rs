@@ -32,6 +32,10 @@ impl Partition {
         sequence: log::Sequence,
         last: log::LogIndex,
     ) {
+        // A cut may have shortened those below it, which would keep it waiting for entries that are gone.
+        for (_, stale) in self.closed.iter_mut().filter(|(it, _)| *it < sequence) {
+            *stale = last.min(*stale);
+        }
         self.closed.push_back((sequence, last));
         self.seal_closed(env);
     }

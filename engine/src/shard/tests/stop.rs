@@ -117,3 +117,17 @@ fn a_disk_that_stands_still_is_given_up() {
     cluster.submit(1, produce("a"));
     assert_eq!(stop(&mut cluster, 1, ALL), 8 * SECOND);
 }
+
+#[test]
+fn a_file_that_a_cut_has_shortened_keeps_none_from_its_seal() {
+    let mut cluster = led_by_1(3);
+    cluster.cut(1);
+    cluster.submit_together(1, (0..20).map(|_| produce("never committed")));
+    // Its next life hears that the file is closed, with all of them.
+    cluster.restart(1);
+    cluster.run_until_led_by_other(1);
+    cluster.mend(1);
+    cluster.run(SECOND);
+    stop(&mut cluster, 1, ALL);
+    assert_eq!(sealed(&cluster, 1), 2);
+}

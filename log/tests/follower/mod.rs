@@ -1,0 +1,341 @@
+//! A store in the hands of followers: all that they may do, at once, with crashes and rot, and every answer checked.
+//!
+//! Each seed draws how often each step is taken, and leaves some out (Groce et al., "Swarm Testing", 2012): with
+//! the same odds for all, crashes and bases would end most histories before they are long.
+
+mod peers;
+mod replica;
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use fastrand::Rng;
+use highwater_log::storage::{Faults, FaultyStorage, Keep, MemoryDisk, SECTOR};
+use highwater_log::{GroupConfig, GroupId, SEGMENT_BYTES_MIN, StoreConfig};
+
+use crate::common::{config, format, open_with, seeds};
+use replica::{Node, Replica};
+
+const STEPS: usize = 1_000;
+
+#[test]
+fn on_a_sound_disk_all_answers_are_right_and_nobody_is_alarmed() {
+    seeds(600).for_each(|seed| run(seed, 0));
+}
+
+#[test]
+fn one_fault_is_noticed_or_harmless() {
+    seeds(300).for_each(|seed| run(seed, 1));
+}
+
+#[test]
+fn so_are_several() {
+    seeds(300).for_each(|seed| run(seed, 4));
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Append,
+    Elect,
+    Follow,
+    Base,
+    Commit,
+    Seal,
+    Retain,
+    Read,
+    Finish,
+    Remove,
+    Wait,
+    Turn,
+    Crash,
+    Rot,
+    Lose,
+}
+
+/// The least and the most weight of each.
+const ODDS: [(Step, usize, usize); 15] = [
+    (Step::Append, 10, 60),
+    (Step::Elect, 0, 30),
+    (Step::Follow, 10, 80),
+    (Step::Base, 0, 8),
+    (Step::Commit, 2, 40),
+    (Step::Seal, 1, 40),
+    (Step::Retain, 0, 20),
+    (Step::Read, 0, 60),
+    (Step::Finish, 0, 10),
+    (Step::Remove, 0, 1),
+    (Step::Wait, 0, 10),
+    (Step::Turn, 40, 200),
+    (Step::Crash, 0, 12),
+    (Step::Rot, 1, 2),
+    (Step::Lose, 0, 1),
+];
+
+/// One history, in which up to so many sectors rot or files are lost.
+fn run(seed: u64, rots: u32) {
+    println!("seed {seed}");
+    let mut world = World::new(seed, rots);
+    let mut steps = Vec::new();
+    for (step, least, most) in ODDS {
+        let most = if world.rng.u8(..4) == 0 { least } else { most };
+        steps.extend(std::iter::repeat_n(step, world.rng.usize(least..=most)));
+    }
+    let mut node = world.start();
+    for _ in 0..STEPS {
+        let step = *world.rng.choice(&steps).unwrap();
+        node = world.step(node, step);
+    }
+    world.faults = Faults::default();
+    // Some damage to a file's front or footer only a start gets past.
+    let is_healed = world.heal(&mut node);
+    assert!(
+        is_healed || node.store.counters().repairs_given_up > 50,
+        "it is stuck"
+    );
+    node = world.crash(node);
+    assert!(world.heal(&mut node), "it does not heal");
+}
+
+struct World {
+    rng: Rng,
+    disk: MemoryDisk,
+    older: MemoryDisk,
+    faults: Faults,
+    files: GroupConfig,
+    /// Bodies have up to two to the power of this many bytes: some fit into no file that is made ahead.
+    body_bits: u8,
+    rots_max: u32,
+    rots_left: u32,
+    replicas: [Replica; 2],
+}
+
+impl World {
+    fn new(seed: u64, rots_max: u32) -> World {
+        let mut rng = Rng::with_seed(seed);
+        let disk = MemoryDisk::with_alignment(if rng.bool() { 512 } else { 4_096 });
+        format(&disk);
+        let mut sometimes = |rate| if rng.u8(..3) == 0 { rate } else { 0.0 };
+        let faults = Faults {
+            stall_rate: sometimes(0.05),
+            no_space: sometimes(0.1),
+            write_no_space: sometimes(0.03),
+            no_resources: sometimes(0.05),
+            stall: Duration::from_millis(200),
+            delay_max: Duration::from_millis(rng.u64(..3) * 10),
+            ..Faults::default()
+        };
+        let files = GroupConfig {
+            segment_bytes: SEGMENT_BYTES_MIN << rng.u8(..3),
+            segment_age: Duration::from_millis(100 << rng.u8(..14)),
+        };
+        World {
+            body_bits: rng.u8(10..=17),
+            replicas: [1, 2].map(|it| Replica::new(GroupId(it))),
+            older: disk.fork(),
+            rng,
+            disk,
+            faults,
+            files,
+            rots_max,
+            rots_left: rots_max,
+        }
+    }
+
+    fn start(&mut self) -> Node {
+        self.older = self.disk.fork();
+        let rng = &mut self.rng;
+        let config = StoreConfig {
+            seed: rng.u64(..),
+            tail_cache_bytes: 1 << rng.u8(10..20),
+            tail_cache_idle: Some(Duration::from_millis(rng.u64(..2_000))),
+            in_place_bytes: rng.usize(..20_000),
+            writes_at_once: NonZeroU32::MIN.saturating_add(rng.u32(..2)),
+            map_sealed: rng.bool(),
+            open_files_max: rng.usize(1..6),
+            recycle_bytes: rng.u64(..3) * 300_000,
+            shrink_bytes: 16 << rng.u8(10..14),
+            scrub_bytes_per_second: rng.u64(..2) << 20,
+            scrub_interval: Duration::from_secs(10),
+            ..config()
+        };
+        let storage = FaultyStorage::new(&self.disk, Faults::default(), rng.u64(..));
+        let (mut node, recovered) = open_with(storage, config).unwrap();
+        for replica in &mut self.replicas {
+            let group = replica.group;
+            let alarm = recovered.alarms.iter().find(|it| it.group == Some(group));
+            assert!(replica.rots > 0 || alarm.is_none(), "{alarm:?}");
+            let found = recovered.groups.iter().find(|it| it.group == group);
+            replica.restore(found);
+            match found {
+                Some(_) => node.store.configure_group(group, self.files).unwrap(),
+                None => node.create_with(group, self.files),
+            }
+        }
+        for group in recovered.groups.iter().map(|it| it.group) {
+            if self.replicas.iter().all(|it| it.group != group) {
+                node.store.drop_group(group).unwrap();
+            }
+        }
+        node
+    }
+
+    fn step(&mut self, mut node: Node, step: Step) -> Node {
+        let rng = &mut self.rng;
+        let which = usize::from(rng.u8(..4) == 0);
+        let replica = &mut self.replicas[which];
+        match step {
+            Step::Append => {
+                let bits = rng.u8(8..=self.body_bits);
+                for _ in 0..rng.u8(1..4) {
+                    let bytes = rng.usize(..1 << bits);
+                    replica.peers.append(rng, bytes);
+                }
+            }
+            Step::Elect => replica.peers.elect(rng),
+            Step::Follow => replica.follow(&mut node, (1 << rng.u8(..5)) - 1),
+            Step::Base => replica.take_base(&mut node, rng),
+            Step::Commit => {
+                replica.peers.commit = rng.usize(replica.peers.commit..=replica.peers.log.len());
+                replica.commit(&mut node);
+            }
+            Step::Seal => replica.seal(&mut node),
+            Step::Retain => replica.retain(&mut node, (1 << rng.u8(..7)) - 1),
+            Step::Read => replica.read(&mut node, rng),
+            Step::Finish => _ = node.store.finish_files(replica.group),
+            Step::Remove => {
+                node.store.drop_group(replica.group).unwrap();
+                *replica = Replica::new(GroupId(replica.group.0 + 2));
+                node.create_with(replica.group, self.files);
+            }
+            Step::Wait => node.now += Duration::from_millis(1 << rng.u8(..14)),
+            Step::Turn => (0..1 << rng.u8(..4)).for_each(|_| self.turn(&mut node)),
+            Step::Crash => return self.crash(node),
+            Step::Rot => {
+                if let Some(path) = self.victim(&mut node, which, 0) {
+                    self.rot(&path);
+                }
+            }
+            // That the first file is gone looks like retention. Only a start judges the others.
+            Step::Lose => {
+                if let Some(path) = self.victim(&mut node, which, 1) {
+                    drop(node);
+                    self.disk.kill(|_| Keep::Nothing);
+                    self.lose(&path);
+                    return self.start();
+                }
+            }
+        }
+        node
+    }
+
+    fn turn(&mut self, node: &mut Node) {
+        let control = node.store.storage().control().clone();
+        control.set_faults(self.faults.clone());
+        let due = control.next_due().or(node.store.next_deadline());
+        node.now = due
+            .unwrap_or_default()
+            .clamp(node.now, node.now + Duration::from_millis(100));
+        control.set_now(node.now);
+        node.turn();
+        assert!(!node.failed, "the store has failed: {:?}", node.events);
+        for event in std::mem::take(&mut node.events) {
+            for replica in &mut self.replicas {
+                replica.handle(node, &event);
+            }
+        }
+        self.replicas.iter().for_each(|it| it.check_epochs(node));
+    }
+
+    fn crash(&mut self, node: Node) -> Node {
+        drop(node);
+        match self.rng.u8(..3) {
+            0 => self.disk.kill(|_| Keep::Everything),
+            _ => self.disk.power_cut_by_chance(&mut self.rng),
+        }
+        self.start()
+    }
+
+    /// A file to be damaged, but for so many of the lowest. First the journal is to vouch for all entries: rot in
+    /// others may pass for a torn tail.
+    fn victim(&mut self, node: &mut Node, which: usize, spared: usize) -> Option<String> {
+        let left = self.rots_left.checked_sub(1)?;
+        while !(node.store.push_positions() && self.replicas[which].is_persisted()) {
+            self.turn(node);
+        }
+        let replica = &mut self.replicas[which];
+        let folder = format!("groups/{}/", replica.group);
+        let mut files = self.disk.files();
+        files.retain(|it| it.starts_with(&folder) && node.store.quarantined() == 0);
+        let path = self.rng.choice(files.into_iter().skip(spared))?;
+        replica.rots += 1;
+        self.rots_left = left;
+        Some(path)
+    }
+
+    /// A file is as it was at the last start, or cut short, or removed (F17, F18).
+    fn lose(&mut self, path: &str) {
+        let len = self.disk.contents(path).unwrap().len() as u64;
+        let lost = match self.rng.u8(..3) {
+            0 if self.older.contents(path).is_ok() => self.disk.roll_back(path, &self.older),
+            1 => self
+                .disk
+                .resize_file(path, self.rng.u64(..=len) >> self.rng.u8(..4)),
+            _ => self.disk.remove(path),
+        };
+        lost.unwrap();
+    }
+
+    /// A sector is lost, or gets what was meant for another, or a bit of it flips (F14 to F16).
+    fn rot(&mut self, path: &str) {
+        let bytes = self.disk.contents(path).unwrap();
+        let written: Vec<usize> = (0..bytes.len()).filter(|&at| bytes[at] != 0).collect();
+        // Identity, `begin` and what ends a file are few of its bytes, and matter most.
+        let some = match self.rng.u8(..4) {
+            0 => written.chunks(200).next(),
+            1 => written.rchunks(200).next(),
+            _ => Some(&written[..]),
+        };
+        let Some(&at) = self.rng.choice(some.unwrap_or_default()) else {
+            return;
+        };
+        let sector = |at: usize| at - at % SECTOR;
+        let len = |at: usize| SECTOR.min(bytes.len() - sector(at));
+        let other = sector(*self.rng.choice(&written).unwrap());
+        let damaged = match self.rng.u8(..4) {
+            0 => self
+                .disk
+                .corrupt(path, sector(at) as u64, &vec![0; len(at)]),
+            // A second copy of the frame that ends another hole keeps that from its repair (ARCHITECTURE.md).
+            1 if self.rots_max == 1 => self.disk.corrupt(
+                path,
+                sector(at) as u64,
+                &bytes[other..][..len(at.max(other))],
+            ),
+            _ => self.disk.flip_bit(path, at as u64 * 8),
+        };
+        damaged.unwrap();
+    }
+
+    /// Whether, without faults, all catch up, have their answers, are repaired, and get their files sealed.
+    fn heal(&mut self, node: &mut Node) -> bool {
+        for turn in 0..10_000 {
+            let mut is_done = true;
+            for replica in &mut self.replicas {
+                // Only a write leaves a damaged file, or ends a quarantine.
+                if turn % 500 == 0 {
+                    replica.peers.append(&mut self.rng, 100);
+                }
+                replica.peers.commit = replica.peers.log.len();
+                replica.follow(node, usize::MAX);
+                replica.commit(node);
+                replica.seal(node);
+                is_done &= replica.is_done() && node.store.finish_files(replica.group);
+            }
+            if is_done && node.store.quarantined() == 0 {
+                return true;
+            }
+            self.turn(node);
+        }
+        false
+    }
+}

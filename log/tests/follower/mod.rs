@@ -1,4 +1,4 @@
-//! A store in the hands of followers: all that they may do, at once, with crashes and rot, and every answer checked.
+//! A store in the hands of followers: all that they may do, at once, with crashes and rot, against a model.
 //!
 //! Each seed draws how often each step is taken, and leaves some out (Groce et al., "Swarm Testing", 2012): with
 //! the same odds for all, crashes and bases would end most histories before they are long.
@@ -17,6 +17,9 @@ use crate::common::{config, format, open_with, seeds};
 use replica::{Node, Replica};
 
 const STEPS: usize = 1_000;
+
+/// How long anything is waited for.
+const TURNS_MAX: usize = 10_000;
 
 #[test]
 fn on_a_sound_disk_all_answers_are_right_and_nobody_is_alarmed() {
@@ -259,7 +262,11 @@ impl World {
     /// others may pass for a torn tail.
     fn victim(&mut self, node: &mut Node, which: usize, spared: usize) -> Option<String> {
         let left = self.rots_left.checked_sub(1)?;
-        while !(node.store.push_positions() && self.replicas[which].is_persisted()) {
+        for turn in 0.. {
+            if node.store.push_positions() && self.replicas[which].is_persisted() {
+                break;
+            }
+            assert!(turn < TURNS_MAX, "its writes do not end");
             self.turn(node);
         }
         let replica = &mut self.replicas[which];
@@ -318,7 +325,7 @@ impl World {
 
     /// Whether, without faults, all catch up, have their answers, are repaired, and get their files sealed.
     fn heal(&mut self, node: &mut Node) -> bool {
-        for turn in 0..10_000 {
+        for turn in 0..TURNS_MAX {
             let mut is_done = true;
             for replica in &mut self.replicas {
                 // Only a write leaves a damaged file, or ends a quarantine.

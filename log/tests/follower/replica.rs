@@ -34,12 +34,14 @@ struct Life {
     commit: usize,
     must_rejoin: bool,
     first_end: EntryId,
-    /// The last cut or base.
-    taken_back: WriteId,
+    /// Each cut and base, and the last synced entry that it keeps.
+    taken_back: Vec<(WriteId, LogIndex)>,
     closed: VecDeque<(Sequence, LogIndex)>,
     tickets: u64,
-    /// The entry that each answer is to begin with; of a search, unless the log has changed beneath it.
-    asked: BTreeMap<Ticket, Option<LogIndex>>,
+    /// The entry that each answer is to begin with.
+    reads: BTreeMap<Ticket, LogIndex>,
+    /// What each is to find, if the log had that, had no hole, and has lost nothing since.
+    searches: BTreeMap<Ticket, Option<LogIndex>>,
 }
 
 /// What it does.
@@ -127,7 +129,6 @@ impl Replica {
         self.life.tickets += 1;
         let (ticket, index) = (Ticket(self.life.tickets), entry.id.index);
         let bytes = 1 << rng.u8(..19);
-        self.life.asked.insert(ticket, Some(index));
         let read = match (rng.u8(..3), rng.choice(0..entry.offset_span)) {
             (0, _) => return self.search(node, ticket, i64::try_from(index.0).unwrap() * 1_000),
             (1, Some(record)) => {
@@ -136,6 +137,7 @@ impl Replica {
             }
             _ => node.store.read(self.group, index, bytes, ticket),
         };
+        self.life.reads.insert(ticket, index);
         match read {
             Ok(Read::Pending) => {}
             Ok(Read::Ready(entries)) => self.check_read(ticket, Ok(entries)),
@@ -147,7 +149,7 @@ impl Replica {
         let start = node.store.start(self.group).unwrap().log_start_offset;
         let is_whole = node.store.first_hole(self.group).is_none();
         let expected = first_since(&self.log, start, timestamp).filter(|_| is_whole);
-        self.life.asked.insert(ticket, expected);
+        self.life.searches.insert(ticket, expected);
         match node
             .store
             .offset_for_timestamp(self.group, timestamp, ticket)
@@ -227,13 +229,15 @@ impl Replica {
         if had_hole && !self.life.must_rejoin {
             node.store.end_quarantine(self.group).unwrap();
         }
-        self.life.taken_back = write;
+        self.life
+            .taken_back
+            .push((write, node.store.synced(self.group).unwrap()));
         self.forget_searches();
         self.wrote(write);
     }
 
     fn forget_searches(&mut self) {
-        self.life.asked.values_mut().for_each(|it| *it = None);
+        self.life.searches.values_mut().for_each(|it| *it = None);
     }
 
     fn commit_index(&self) -> LogIndex {
@@ -257,7 +261,7 @@ impl Replica {
 
     /// Whether it has all, durably, and waits for nothing.
     pub(super) fn is_done(&self) -> bool {
-        self.has_caught_up() && self.life.asked.is_empty()
+        self.has_caught_up() && self.life.reads.is_empty() && self.life.searches.is_empty()
     }
 }
 
@@ -273,7 +277,12 @@ impl Replica {
         );
         let must_rejoin = quarantine.is_some_and(|it| it.reaches_end);
         // The journal vouches no more for what is being taken back, so rot in it may pass for a torn tail.
-        let may_be_torn = self.rots > 0 && self.ends[0].0 < self.life.taken_back;
+        let mut pending = self
+            .life
+            .taken_back
+            .iter()
+            .filter(|it| it.0 > self.ends[0].0);
+        let may_be_torn = self.rots > 0 && pending.any(|&(_, kept)| kept <= last.index);
         let is_possible = may_be_torn || self.ends.iter().any(|&(_, end)| end == last);
         assert!(
             must_rejoin || is_possible,
@@ -344,16 +353,13 @@ impl Replica {
     }
 
     fn check_read(&mut self, ticket: Ticket, result: Result<Vec<Entry>, ReadError>) {
-        let expected = self.life.asked.remove(&ticket).expect("one answer each");
+        let expected = self.life.reads.remove(&ticket).expect("one answer each");
         let entries = match result {
             Ok(entries) => entries,
             Err(error) => return self.check_refusal(&error),
         };
         let first = entries[0].id.index;
-        assert!(
-            expected.is_none_or(|it| it == first),
-            "read {first}, not {expected:?}"
-        );
+        assert_eq!(first, expected, "where a read begins");
         assert!(
             self.log[count(first) - 1..].starts_with(&entries),
             "read what is not in the log"
@@ -362,7 +368,7 @@ impl Replica {
 
     fn check_search(&mut self, ticket: Ticket, result: Result<Option<TimestampOffset>, ReadError>) {
         match (
-            self.life.asked.remove(&ticket).expect("one answer each"),
+            self.life.searches.remove(&ticket).expect("one answer each"),
             result,
         ) {
             (_, Err(error)) => self.check_refusal(&error),

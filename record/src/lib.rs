@@ -24,6 +24,7 @@ mod header;
 mod ids;
 mod layout;
 mod limits;
+mod on_demand;
 mod record;
 mod region;
 mod stamp;
@@ -47,5 +48,6 @@ pub use layout::{
     BATCH_HEADER_BYTES, BATCH_OVERHEAD_BYTES, BATCH_PREFIX_BYTES, MAGIC, RECORD_BYTES_MIN,
 };
 pub use limits::BatchLimits;
+pub use on_demand::{OnDemand, Vacant};
 pub use record::{Header, Headers, HeadersIter, Record, RecordIter};
 pub use stamp::{body_crc, set_log_append_time, set_max_timestamp, set_producer, stamp};

@@ -34,9 +34,9 @@ pub(crate) enum Role {
     /// Takes entries, or waits.
     Follower(Follower),
     /// Asks whether it would be elected.
-    PreCandidate(Campaign),
+    PreCandidate(Box<Campaign>),
     /// Asks for votes.
-    Candidate(Campaign),
+    Candidate(Box<Campaign>),
     /// Leads.
     Leader(Box<Leader>),
 }
@@ -175,7 +175,8 @@ impl Raft {
     pub(crate) fn become_pre_candidate(&mut self, now: Duration) {
         assert!(self.may_campaign());
         let deadline = self.draw_deadline(now);
-        self.role = Role::PreCandidate(Campaign::new(now, deadline, WriteId::ZERO, false));
+        let campaign = Campaign::new(now, deadline, WriteId::ZERO, false);
+        self.role = Role::PreCandidate(Box::new(campaign));
         self.announce_role();
         self.count_pre_vote(now, self.config.node);
         self.ask_for_pre_votes();
@@ -190,7 +191,8 @@ impl Raft {
         self.hard.vote = Some(self.config.node);
         let write = self.stage_hard_state();
         let deadline = self.draw_deadline(now);
-        self.role = Role::Candidate(Campaign::new(now, deadline, write, is_transfer));
+        let campaign = Campaign::new(now, deadline, write, is_transfer);
+        self.role = Role::Candidate(Box::new(campaign));
         self.announce_role();
     }
 

@@ -238,6 +238,7 @@ impl Tail {
     pub(crate) fn shrink(&mut self, index: LogIndex) {
         self.metas.retain(|meta| meta.id.index > index);
         self.metas.shrink_to_fit();
+        self.epochs.shrink_to_fit();
     }
 
     /// Whether the meta of `index`, and those of all later entries, are remembered.

@@ -2,7 +2,9 @@
 //! and in which files it lies. Decides; does no I/O.
 
 pub(crate) mod cache;
+mod chores;
 mod cut;
+mod damage;
 pub(crate) mod epochs;
 pub(crate) mod gathered;
 pub(crate) mod last_block;
@@ -14,10 +16,10 @@ pub(crate) mod write;
 pub(crate) mod writes;
 pub(crate) mod written;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use highwater_record::{Buffer, Offset};
+use highwater_record::{Buffer, Offset, OnDemand};
 
 use crate::config::GroupConfig;
 use crate::entry::Position;
@@ -25,10 +27,12 @@ use crate::format::begin::{Begin, Reason};
 use crate::format::frame::frame_len;
 use crate::format::journal::{GroupRecord, QuarantineRecord, SyncedPosition};
 use crate::ids::{GroupId, LogIndex, Sequence, WriteId};
-use crate::prepare::{Preparing, Spare};
+use crate::prepare::Preparing;
 use crate::storage::FileId;
 use crate::store::tail::Shared;
 use cache::EntryCache;
+use chores::Chores;
+use damage::Damage;
 use epochs::Epochs;
 use last_block::LastBlock;
 use marks::Marks;
@@ -71,8 +75,6 @@ pub(crate) struct Group {
     pub(crate) active: Option<Box<Active>>,
     /// The number of the next file to be made.
     pub(crate) next_sequence: Sequence,
-    /// Files that hold nothing of the log: the next `begin` hides them.
-    pub(crate) unused: Vec<Sequence>,
     /// The next file in the making.
     pub(crate) preparing: Preparing,
     /// Since when there is something to write and no file to write it to.
@@ -89,35 +91,10 @@ pub(crate) struct Group {
     pub(crate) position: Option<SyncedPosition>,
     /// When the last write completed.
     pub(crate) idle_since: Duration,
-    /// Entries that are bad or missing, ascending, each first and last.
-    pub(crate) holes: Vec<(LogIndex, LogIndex)>,
-    /// Files of which something is bad, entries or not.
-    pub(crate) suspects: BTreeSet<Sequence>,
-    /// The file whose repair was given up last: others have their turn first.
-    pub(crate) repair_passed: Option<Sequence>,
-    /// How long a file must be that is made anew or was cut short, as far as attempts have shown.
-    pub(crate) made_bytes: u64,
+    pub(crate) damage: OnDemand<Damage>,
     /// Counts cuts and bases, so that reads that were under way notice.
     pub(crate) cuts: u64,
-    /// Files to be unlinked: hidden ones, newest first, before retired ones, oldest first.
-    pub(crate) hidden: VecDeque<Sequence>,
-    pub(crate) retired: VecDeque<Sequence>,
-    /// Which of them can become other files.
-    pub(crate) spares: BTreeMap<Sequence, Spare>,
-    /// The one that is on its way to that.
-    pub(crate) leaving: Option<Spare>,
-    /// Hidden files that are kept until the replica has rejoined.
-    pub(crate) kept: Vec<Sequence>,
-    /// Open files that are needed no more.
-    pub(crate) to_close: Vec<FileId>,
-    /// Whether a file is being unlinked.
-    pub(crate) unlinking: bool,
-    /// The file that was given up, until it is gone: the next one has its number.
-    pub(crate) given_up: Option<Sequence>,
-    /// Files whose owner asked for their seal, with its state.
-    pub(crate) to_seal: VecDeque<(Sequence, crate::entry::Snapshot)>,
-    /// Whether a file is being sealed.
-    pub(crate) sealing: bool,
+    pub(crate) chores: OnDemand<Chores>,
     /// Whether its owner was told that there is no room.
     pub(crate) no_space: bool,
     /// Whether it is to be removed, files and all.
@@ -129,6 +106,10 @@ pub(crate) struct Group {
     /// When entries were read last.
     pub(crate) read_at: Option<Duration>,
 }
+
+// A node has thousands: what an idle one has no use for belongs into an `OnDemand`.
+#[cfg(test)]
+const _: () = assert!(size_of::<Group>() <= 640);
 
 /// The file that a group is writing.
 #[derive(Debug)]
@@ -184,7 +165,6 @@ impl Group {
             base_state: Buffer::new(),
             active: None,
             next_sequence: Sequence::FIRST,
-            unused: Vec::new(),
             preparing: Preparing::Idle,
             waits_since: None,
             staged: VecDeque::new(),
@@ -194,21 +174,9 @@ impl Group {
             writes: Writes::default(),
             position: None,
             idle_since: Duration::ZERO,
-            holes: Vec::new(),
-            suspects: BTreeSet::new(),
-            repair_passed: None,
-            made_bytes: 0,
+            damage: OnDemand::default(),
             cuts: 0,
-            hidden: VecDeque::new(),
-            retired: VecDeque::new(),
-            spares: BTreeMap::new(),
-            leaving: None,
-            kept: Vec::new(),
-            to_close: Vec::new(),
-            unlinking: false,
-            given_up: None,
-            to_seal: VecDeque::new(),
-            sealing: false,
+            chores: OnDemand::default(),
             no_space: false,
             dropping: false,
             forgotten: false,
@@ -265,10 +233,10 @@ impl Group {
         let mut segments = self.segments.iter();
         segments.any(|segment| segment.sequence == sequence)
             || begins.any(|plan| plan.hides.contains(&sequence))
-            || self.unused.contains(&sequence)
-            || self.kept.contains(&sequence)
-            || self.hidden.contains(&sequence)
-            || self.retired.contains(&sequence)
+            || self.chores.unused.contains(&sequence)
+            || self.damage.kept.contains(&sequence)
+            || self.chores.hidden.contains(&sequence)
+            || self.chores.retired.contains(&sequence)
             || sequence >= self.next_sequence
     }
 
@@ -312,12 +280,7 @@ impl Group {
         self.writes.shrink();
         self.marks.shrink();
         self.epochs.shrink();
-        self.to_seal.shrink_to_fit();
-        self.hidden.shrink_to_fit();
-        self.retired.shrink_to_fit();
-        if self.spares.is_empty() {
-            self.spares = BTreeMap::new();
-        }
+        self.release_vacant();
         if let Some(last) = self.segments.last_mut() {
             last.points.shrink();
         }
@@ -335,12 +298,10 @@ impl Group {
         }
     }
 
-    /// Whether there are files to be closed, unlinked or sealed.
-    pub(crate) fn has_files_to_see_to(&self) -> bool {
-        !(self.to_close.is_empty()
-            && self.hidden.is_empty()
-            && self.retired.is_empty()
-            && self.to_seal.is_empty())
+    /// Gives back the room for damage and chores, if there are none.
+    pub(crate) fn release_vacant(&mut self) {
+        self.damage.release();
+        self.chores.release();
     }
 
     /// Whether a cut or a base is not durable yet: a crash would bring back what it takes away, so
@@ -369,7 +330,7 @@ impl Group {
         let Some(quarantine) = self.record.quarantine else {
             return Some(0);
         };
-        let last = self.holes.iter().map(|&(_, last)| last).max()?;
+        let last = self.damage.holes.iter().map(|&(_, last)| last).max()?;
         let behind = self.segments.partition_point(|it| it.start.first() <= last);
         let start = self.log_start_offset;
         // A log without records is at offset 0 throughout, and nothing of it has expired.
@@ -380,7 +341,7 @@ impl Group {
     /// The first hole at or behind `index`, if `index` lies in one.
     pub(crate) fn hole_at(&self, index: LogIndex) -> Option<LogIndex> {
         let in_hole = |&&(first, last): &&(LogIndex, LogIndex)| first <= index && index <= last;
-        self.holes.iter().find(in_hole).map(|_| index)
+        self.damage.holes.iter().find(in_hole).map(|_| index)
     }
 
     /// Notes that an entry turned out to be bad. It had been durable: never cut, quarantined.
@@ -388,9 +349,9 @@ impl Group {
         if index == LogIndex::ZERO || self.hole_at(index).is_some() {
             return;
         }
-        self.holes.push((index, index));
-        self.holes.sort_unstable();
-        let first = self.holes[0].0;
+        self.damage.holes.push((index, index));
+        self.damage.holes.sort_unstable();
+        let first = self.damage.holes[0].0;
         let quarantine = self.record.quarantine.get_or_insert(QuarantineRecord {
             first,
             reaches_end: false,
@@ -400,13 +361,13 @@ impl Group {
 
     /// Whether a file's entries have a hole among them.
     pub(crate) fn has_hole_in(&self, sequence: Sequence) -> bool {
-        if self.holes.is_empty() {
+        if self.damage.holes.is_empty() {
             return false;
         }
         let mut segments = self.segments.iter();
         let segment = segments.find(|segment| segment.sequence == sequence);
         segment.is_some_and(|segment| {
-            let mut holes = self.holes.iter();
+            let mut holes = self.damage.holes.iter();
             holes.any(|&(first, last)| first <= segment.last() && segment.start.first() <= last)
         })
     }
@@ -445,18 +406,19 @@ impl Group {
     ) -> bool {
         let before = self.record.quarantine;
         let mut holes: Vec<(LogIndex, LogIndex)> = found.to_vec();
-        for &(from, to) in &self.holes {
+        for &(from, to) in &self.damage.holes {
             holes.push((from, to.min(first.before())));
             holes.push((from.max(last.next()), to));
         }
         holes.retain(|(from, to)| from <= to);
         holes.sort_unstable();
         holes.dedup();
-        self.holes = holes;
+        self.damage.holes = holes;
         if self.is_quarantined_to_end() {
             return false;
         }
-        self.record.quarantine = self.holes.first().map(|&(first, _)| QuarantineRecord {
+        let lowest = self.damage.holes.first();
+        self.record.quarantine = lowest.map(|&(first, _)| QuarantineRecord {
             first,
             reaches_end: false,
         });
@@ -492,14 +454,14 @@ impl Group {
     /// has rejoined.
     pub(crate) fn hide(&mut self, mut hides: Vec<Sequence>) {
         if self.is_quarantined_to_end() {
-            self.kept.append(&mut hides);
+            self.damage.kept.append(&mut hides);
             return;
         }
-        hides.extend(self.hidden.drain(..));
+        hides.extend(self.chores.hidden.drain(..));
         hides.sort_unstable();
         hides.dedup();
         hides.reverse();
-        self.hidden = hides.into();
+        self.chores.hidden = hides.into();
     }
 
     /// Whether the journal is yet to be told of its synced position.
@@ -526,13 +488,13 @@ impl Group {
 
     /// The replica has rejoined: what was kept is unlinked.
     pub(crate) fn end_quarantine(&mut self) {
-        if !self.is_quarantined_to_end() && !self.holes.is_empty() {
+        if !self.is_quarantined_to_end() && !self.damage.holes.is_empty() {
             // Another hole was found meanwhile.
             return;
         }
         self.record.quarantine = None;
-        self.holes.clear();
-        let kept = std::mem::take(&mut self.kept);
+        self.damage.holes.clear();
+        let kept = std::mem::take(&mut self.damage.kept);
         self.hide(kept);
     }
 }

@@ -307,7 +307,7 @@ impl<S: Storage> Store<S> {
         state.dropping = true;
         state.record.dropped = true;
         state.forget_staged();
-        state.to_seal.clear();
+        state.chores.to_seal.clear();
         self.journal.stage(group, None);
         self.dirty.insert(group);
         Ok(())
@@ -434,6 +434,7 @@ impl<S: Storage> Store<S> {
     ) -> Result<(), GroupError> {
         self.check_open()?;
         self.group_mut(group)?
+            .chores
             .to_seal
             .push_back((sequence, snapshot));
         self.dirty.insert(group);
@@ -563,7 +564,7 @@ impl<S: Storage> Store<S> {
     /// The first entry of a group that is known to be damaged or missing, and is not mended yet.
     #[must_use]
     pub fn first_hole(&self, group: GroupId) -> Option<LogIndex> {
-        let holes = &self.groups.get(&group)?.holes;
+        let holes = &self.groups.get(&group)?.damage.holes;
         holes.first().map(|&(first, _)| first)
     }
 
@@ -571,7 +572,7 @@ impl<S: Storage> Store<S> {
     #[must_use]
     pub fn has_unexpired_hole(&self, group: GroupId) -> bool {
         let state = self.groups.get(&group);
-        state.is_some_and(|it| !it.holes.is_empty() && it.first_sealable().is_none())
+        state.is_some_and(|it| !it.damage.holes.is_empty() && it.first_sealable().is_none())
     }
 
     /// Whether the directory has lost promises, in this life or an earlier one: what its groups
@@ -593,7 +594,7 @@ impl<S: Storage> Store<S> {
     fn drive(&mut self, group: GroupId) {
         // Most have entries to write, and nothing else.
         let state = self.groups.get(&group);
-        if state.is_some_and(|state| state.has_files_to_see_to()) {
+        if state.is_some_and(|state| state.chores.are_due()) {
             self.close_files(group);
             self.drive_unlinks(group);
             self.drive_seals(group);
@@ -615,6 +616,7 @@ impl<S: Storage> Store<S> {
         if self.failed {
             return;
         }
+        state.release_vacant();
         if let Some(write) = state.persisted() {
             self.events.push(Event::Persisted { group, write });
         }
@@ -687,7 +689,7 @@ impl<S: Storage> Store<S> {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        for file in std::mem::take(&mut state.to_close) {
+        for file in std::mem::take(&mut state.chores.to_close) {
             self.close(file);
         }
     }

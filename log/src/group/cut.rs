@@ -53,7 +53,7 @@ impl Group {
             let mut hides = replaced.hides;
             hides.extend(self.hide_behind(&before));
             if mutant!(UnlinkBeforeBegin) {
-                self.hidden.extend(hides.drain(..));
+                self.chores.hidden.extend(hides.drain(..));
             }
             let begin = self.begin_at(before, Reason::Cut);
             self.staged.push_back(Staged::Begin(BeginPlan {
@@ -88,14 +88,14 @@ impl Group {
         self.position = None;
         self.synced = LogIndex::ZERO;
         self.cuts += 1;
-        self.holes.clear();
+        self.damage.holes.clear();
         self.start = base.start;
         self.end = base.start;
         self.submitted = base.start;
         self.log_start_offset = base.log_start_offset;
         self.marks = Marks::new(base.start);
         self.cache.cut(LogIndex::ZERO);
-        self.to_seal.clear();
+        self.chores.to_seal.clear();
         self.commit = self.commit.max(base.start.before.index);
         self.base_state = base.state.clone();
         self.epochs = super::Epochs::new(base.epochs.clone());
@@ -119,7 +119,7 @@ impl Group {
     /// have hidden go with the others.
     pub(crate) fn forget_staged(&mut self) {
         let Unstaged { hides, .. } = self.unstage_from(LogIndex::ZERO);
-        self.unused.extend(hides);
+        self.chores.unused.extend(hides);
         self.next = None;
     }
 
@@ -175,7 +175,8 @@ impl Group {
         let active = self.active.as_ref().map(|active| active.file);
         let mut left = Vec::new();
         for segment in self.segments.drain(from..) {
-            self.to_close
+            self.chores
+                .to_close
                 .extend(segment.file.filter(|&file| Some(file) != active));
             left.push(segment.sequence);
         }
@@ -202,12 +203,14 @@ impl Group {
                 *through = *before;
             }
         }
-        self.holes.retain(|&(hole, _)| hole < first);
-        if let Some((_, last)) = self.holes.last_mut() {
+        self.damage.holes.retain(|&(hole, _)| hole < first);
+        if let Some((_, last)) = self.damage.holes.last_mut() {
             *last = (*last).min(first.before());
         }
         let end = self.end.before.index;
-        self.to_seal.retain(|(_, snapshot)| snapshot.at <= end);
+        self.chores
+            .to_seal
+            .retain(|(_, snapshot)| snapshot.at <= end);
     }
 
     /// A `begin` at a place of the log. One that keeps no entry is a base of the same position.

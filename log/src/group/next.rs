@@ -205,19 +205,20 @@ impl Group {
             return false;
         }
         let next = self.preparing.take().expect("it is ready");
-        self.to_close.push(next.file);
+        self.chores.to_close.push(next.file);
         // The next one has its number again: a gap would say that a `begin` was lost, if the power fails
         // before there is one.
         self.next_sequence = next.identity.sequence;
-        self.given_up = Some(next.identity.sequence);
+        self.chores.given_up = Some(next.identity.sequence);
         self.hide(vec![next.identity.sequence]);
         true
     }
 
     /// A file was unlinked, durably.
     pub(crate) fn unlinked(&mut self) {
-        self.unlinking = false;
-        self.given_up = self.given_up.filter(|it| self.hidden.contains(it));
+        let chores = &mut *self.chores;
+        chores.unlinking = false;
+        chores.given_up = chores.given_up.filter(|it| chores.hidden.contains(it));
     }
 
     /// Whether more of the next file is to be zeroed now.
@@ -334,7 +335,7 @@ impl Group {
                 _ => unreachable!("the front was a begin"),
             },
         };
-        plan.hides.append(&mut self.unused);
+        plan.hides.append(&mut self.chores.unused);
         Some(plan)
     }
 
@@ -350,7 +351,7 @@ impl Group {
                 // Without them the seal reads the file, and finds what is wrong with it.
                 segment.sums = (!active.last_block.is_lost()).then(|| Box::new(active.sums));
             }
-            None => self.to_close.push(active.file),
+            None => self.chores.to_close.push(active.file),
         }
     }
 

@@ -106,6 +106,7 @@ pub(crate) fn build_group(image: &GroupImage, record: GroupRecord) -> Group {
     suspect_bad_begins(&mut group, image, record.quarantine);
     take_holes(&mut group, image, record.quarantine);
     finish(&mut group, image);
+    group.release_vacant();
     group
 }
 
@@ -118,7 +119,7 @@ fn suspect_bad_begins(group: &mut Group, image: &GroupImage, known: Option<Quara
         let has_hole = known.is_some_and(|known| segment.holds(known.first));
         bad.contains(&segment.sequence) && (has_hole || group.begin_of(segment).is_some())
     });
-    group.suspects = found.map(|segment| segment.sequence).collect();
+    group.damage.suspects = found.map(|segment| segment.sequence).collect();
 }
 
 fn is_whole(image: &GroupImage) -> bool {
@@ -193,7 +194,7 @@ fn take_file(group: &mut Group, file: &FileImage, last: LogIndex, log_last: LogI
     }
     // One without entries stays if the log goes on behind it: retention must not take those above it first.
     if log_last < start.first() {
-        group.unused.push(file.sequence);
+        group.chores.unused.push(file.sequence);
         return;
     }
     let mut segment = Segment {
@@ -282,7 +283,7 @@ fn skip_hole(group: &mut Group, position: &Position) {
 fn take_holes(group: &mut Group, image: &GroupImage, known: Option<QuarantineRecord>) {
     let holes = image.verdict.quarantine.as_ref();
     if let Some(holes) = holes.filter(|holes| !holes.reaches_end) {
-        group.holes.clone_from(&holes.ranges);
+        group.damage.holes.clone_from(&holes.ranges);
     }
     let is_unread = |file: &FileImage| file.begin.is_some() && matches!(file.body, Body::Sealed(_));
     if let Some(known) = known.filter(|_| !group.is_quarantined_to_end())
@@ -304,11 +305,11 @@ fn finish(group: &mut Group, image: &GroupImage) {
             .iter()
             .any(|segment| segment.sequence == file.sequence);
         if !in_log && *verdict != FileVerdict::Hidden {
-            group.unused.push(file.sequence);
+            group.chores.unused.push(file.sequence);
         }
     }
-    group.unused.sort_unstable();
-    group.unused.dedup();
+    group.chores.unused.sort_unstable();
+    group.chores.unused.dedup();
     group.log_start_offset = group.log_start_offset.max(group.start.offset);
     group.has_directory = !image.files.is_empty();
     group.submitted = group.end;
@@ -352,7 +353,7 @@ pub(crate) fn describe<S: Storage>(
         replay: take_replay(io, group, image, at)?,
         quarantine: group.record.quarantine.map(|quarantine| Quarantine {
             first: quarantine.first,
-            holes: group.holes.clone(),
+            holes: group.damage.holes.clone(),
             reaches_end: quarantine.reaches_end,
         }),
         torn,

@@ -48,7 +48,7 @@ impl<S: Storage> Store<S> {
             return state.no_space;
         }
         state.finish_files();
-        let is_unlinking = state.given_up.is_some();
+        let is_unlinking = state.chores.given_up.is_some();
         if is_unlinking {
             self.dirty.insert(group);
             self.hasten_unlink(group);

@@ -95,12 +95,12 @@ impl<S: Storage> Store<S> {
             Preparing::Ready(prepared) if !prepared.may_be_written() => return,
             Preparing::Ready(prepared) => {
                 // Too small for what must go into it: it stays unused.
-                state.unused.push(prepared.identity.sequence);
-                state.to_close.push(prepared.file);
+                state.chores.unused.push(prepared.identity.sequence);
+                state.chores.to_close.push(prepared.file);
                 state.preparing = Preparing::Idle;
             }
             // The end of the unlinking brings the group back.
-            Preparing::Idle | Preparing::NoSpace(_) if state.given_up.is_some() => {
+            Preparing::Idle | Preparing::NoSpace(_) if state.chores.given_up.is_some() => {
                 return self.hasten_unlink(group);
             }
             Preparing::Idle | Preparing::NoSpace(_) => {}
@@ -279,7 +279,7 @@ impl<S: Storage> Store<S> {
                 let align = u64::try_from(self.align).expect("an alignment fits into 64 bits");
                 if len < making.identity.size || !len.is_multiple_of(align) {
                     // Something else than this program has cut it.
-                    state.to_close.push(file);
+                    state.chores.to_close.push(file);
                     state.preparing = Preparing::Idle;
                     self.making -= 1;
                     return self.unlink_spare_of(&making);
@@ -290,7 +290,7 @@ impl<S: Storage> Store<S> {
                 PrepareStep::Stamp
             }
             PrepareStep::Stamp => {
-                state.to_close.extend(making.spare_file.take());
+                state.chores.to_close.extend(making.spare_file.take());
                 state.preparing = Preparing::Making(Box::new(making));
                 self.counters.files_recycled += 1;
                 PrepareStep::Rename
@@ -335,11 +335,14 @@ impl<S: Storage> Store<S> {
             .expect("a group outlives its operations");
         if step == PrepareStep::Open {
             // It is there, but cannot be opened now: it stays unused.
-            state.unused.push(Sequence(state.next_sequence.0 - 1));
+            state
+                .chores
+                .unused
+                .push(Sequence(state.next_sequence.0 - 1));
         }
         if let Preparing::Making(making) = &state.preparing {
             let making = **making;
-            state.to_close.extend(making.spare_file);
+            state.chores.to_close.extend(making.spare_file);
             if step <= PrepareStep::Rename {
                 self.unlink_spare_of(&making);
             }
@@ -431,24 +434,29 @@ impl<S: Storage> Store<S> {
     /// Unlinks one file of a group at a time: hidden ones, newest first, before those that
     /// retention frees, oldest first, the directory synced after each.
     pub(super) fn drive_unlinks(&mut self, group: GroupId) {
-        let Some(state) = self.groups.get_mut(&group).filter(|state| !state.unlinking) else {
+        let Some(state) = self
+            .groups
+            .get_mut(&group)
+            .filter(|state| !state.chores.unlinking)
+        else {
             return;
         };
         // Of a group that is there, others wait for these.
-        let urgent = !state.hidden.is_empty() && !state.forgotten;
+        let urgent = !state.chores.hidden.is_empty() && !state.forgotten;
         let next = state
+            .chores
             .hidden
             .pop_front()
             .or_else(|| match mutant!(RetiredNewestFirst) {
-                false => state.retired.pop_front(),
-                true => state.retired.pop_back(),
+                false => state.chores.retired.pop_front(),
+                true => state.chores.retired.pop_back(),
             });
         let Some(sequence) = next else { return };
-        state.unlinking = true;
-        let spare = state.spares.remove(&sequence);
+        state.chores.unlinking = true;
+        let spare = state.chores.spares.remove(&sequence);
         let is_kept = |it: &Spare| !it.may_be_lent && lock(&self.files).wants(it.len);
-        state.leaving = spare.filter(|it| is_kept(it) || goes_in_pieces(&self.config, it));
-        let step = match state.leaving {
+        state.chores.leaving = spare.filter(|it| is_kept(it) || goes_in_pieces(&self.config, it));
+        let step = match state.chores.leaving {
             Some(spare) if is_kept(&spare) => UnlinkStep::Spare(spare),
             Some(spare) => UnlinkStep::SetAside(spare),
             None => UnlinkStep::Unlink { sequence, urgent },
@@ -500,7 +508,7 @@ impl<S: Storage> Store<S> {
         match result {
             Ok(_) => {}
             // A name that is gone is what was wanted.
-            Err(StorageError::NotFound { .. }) => state.leaving = None,
+            Err(StorageError::NotFound { .. }) => state.chores.leaving = None,
             Err(StorageError::Exists { path }) if step == UnlinkStep::RemoveGroupDir => {
                 // What is left in it is not of this program. The next start says what it is.
                 self.alarm(Alarm {
@@ -518,12 +526,14 @@ impl<S: Storage> Store<S> {
                 self.counters.files_unlinked += u64::from(unlinks);
                 self.unlink_step(group, UnlinkStep::SyncGroupDir);
             }
-            UnlinkStep::SyncGroupDir if state.leaving.is_some() && !mutant!(SpareNotSynced) => {
+            UnlinkStep::SyncGroupDir
+                if state.chores.leaving.is_some() && !mutant!(SpareNotSynced) =>
+            {
                 self.unlink_step(group, UnlinkStep::SyncPrepare);
             }
             UnlinkStep::SyncGroupDir | UnlinkStep::SyncPrepare => {
                 state.unlinked();
-                if let Some(spare) = state.leaving.take() {
+                if let Some(spare) = state.chores.leaving.take() {
                     let surplus = match spare.may_be_lent {
                         true => vec![spare],
                         false => lock(&self.files).keep(spare),
@@ -545,7 +555,7 @@ impl<S: Storage> Store<S> {
             return self.try_later(Action::Unlink(group, step), error);
         };
         let state = self.groups.get_mut(&group);
-        state.expect("the caller looked it up").leaving = None;
+        state.expect("the caller looked it up").chores.leaving = None;
         let step = UnlinkStep::Unlink {
             sequence: spare.sequence,
             urgent: true,
@@ -563,27 +573,31 @@ impl<S: Storage> Store<S> {
         if let Some(write) = state.in_flight.take_if(|write| write.again) {
             // It was refused, and nobody waits for it any more.
             let begin = write.begin.into_iter();
-            state.unused.extend(begin.flat_map(|plan| plan.hides));
+            state
+                .chores
+                .unused
+                .extend(begin.flat_map(|plan| plan.hides));
         }
         let making = match &state.preparing {
             Preparing::Making(_) | Preparing::Growing { .. } => true,
             Preparing::Ready(next) => !next.may_be_written(),
             Preparing::Idle | Preparing::NoSpace(_) => false,
         };
-        let busy = state.in_flight.is_some() || state.unlinking || state.sealing || making;
+        let busy =
+            state.in_flight.is_some() || state.chores.unlinking || state.chores.sealing || making;
         if !state.forgotten || busy {
             return;
         }
         let mut files = Vec::new();
         if let Some(prepared) = state.preparing.take() {
-            state.unused.push(prepared.identity.sequence);
-            state.to_close.push(prepared.file);
+            state.chores.unused.push(prepared.identity.sequence);
+            state.chores.to_close.push(prepared.file);
             files.push(prepared.as_spare());
         }
         if let Some(active) = state.active.take()
             && state.segment_mut(active.sequence).is_none()
         {
-            state.to_close.push(active.file);
+            state.chores.to_close.push(active.file);
         }
         files.extend(state.segments.iter_mut().filter_map(|it| it.let_go()));
         self.note_spares(group, files);
@@ -592,18 +606,18 @@ impl<S: Storage> Store<S> {
             .get_mut(&group)
             .expect("the caller looked it up");
         let mut files: Vec<Sequence> = state.leave_segments(0);
-        files.append(&mut state.unused);
-        files.append(&mut state.kept);
-        state.hidden.extend(files);
+        files.append(&mut state.chores.unused);
+        files.append(&mut state.damage.kept);
+        state.chores.hidden.extend(files);
         self.close_files(group);
         let state = self
             .groups
             .get_mut(&group)
             .expect("the caller looked it up");
-        if !state.hidden.is_empty() || !state.retired.is_empty() {
+        if !state.chores.hidden.is_empty() || !state.chores.retired.is_empty() {
             return self.drive_unlinks(group);
         }
-        state.unlinking = true;
+        state.chores.unlinking = true;
         // It may be there without a file, of which nobody knows: a crash has left it.
         self.unlink_step(group, UnlinkStep::RemoveGroupDir);
     }
@@ -620,7 +634,7 @@ impl<S: Storage> Store<S> {
         files.retain(|spare| !self.is_being_read(group, spare.sequence));
         if let Some(state) = self.groups.get_mut(&group) {
             let spares = files.into_iter().map(|spare| (spare.sequence, spare));
-            state.spares.extend(spares);
+            state.chores.spares.extend(spares);
         }
     }
 

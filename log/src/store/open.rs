@@ -105,7 +105,8 @@ impl<S: Storage> Store<S> {
             .collect();
         let dirty: BTreeSet<GroupId> = groups.keys().copied().collect();
         let all = groups.values().map(Box::as_ref);
-        let damaged = all.filter(|it| !it.holes.is_empty() || !it.suspects.is_empty());
+        let damaged =
+            all.filter(|it| !it.damage.holes.is_empty() || !it.damage.suspects.is_empty());
         let damaged = damaged.map(|group| (group.id, now)).collect();
         let mut store = Store {
             storage,
@@ -266,7 +267,7 @@ fn finish<S: Storage>(
             // What is hidden is kept until the replica has rejoined.
             for (file, verdict) in image.files.iter().zip(&image.verdict.files) {
                 if *verdict == crate::recovery::classify::FileVerdict::Hidden {
-                    group.kept.push(file.sequence);
+                    group.damage.kept.push(file.sequence);
                 }
             }
         } else {

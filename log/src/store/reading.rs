@@ -503,7 +503,7 @@ impl<S: Storage> Store<S> {
     fn suspect_header(&mut self, job: &ReadJob, position: u64) {
         if let Some(state) = self.groups.get_mut(&job.group)
             && !state.has_hole_in(job.sequence)
-            && state.suspects.insert(job.sequence)
+            && state.damage.suspects.insert(job.sequence)
         {
             self.alarm(job.alarm(position, Damage::Header));
             self.note_damaged(job.group);
@@ -520,7 +520,7 @@ impl<S: Storage> Store<S> {
         if was_read
             && matches!(error, StorageError::Io { .. })
             && let Some(state) = self.groups.get_mut(&job.group)
-            && state.suspects.insert(job.sequence)
+            && state.damage.suspects.insert(job.sequence)
         {
             tracing::warn!(group = job.group.0, %error, "a file is to be repaired");
             self.note_damaged(job.group);
@@ -531,7 +531,7 @@ impl<S: Storage> Store<S> {
     /// finds out, which sees all of them.
     fn missed(&mut self, job: &ReadJob) -> ReadError {
         let state = self.groups.get_mut(&job.group);
-        if state.is_some_and(|state| state.suspects.insert(job.sequence)) {
+        if state.is_some_and(|state| state.damage.suspects.insert(job.sequence)) {
             self.alarm(job.alarm(0, Damage::Gone));
         }
         ReadError::Damaged {
@@ -672,7 +672,7 @@ fn check_range(state: &Group, Wanted { from, offset, .. }: Wanted) -> Result<(),
 
 /// Whether entries behind a hole are found from this point of a file's index, which lies in it.
 fn is_way_past_hole(state: &Group, point: LogIndex) -> bool {
-    let hole = state.holes.iter().find(|&&(_, last)| point <= last);
+    let hole = state.damage.holes.iter().find(|&&(_, last)| point <= last);
     let (Some(&(_, last)), Some(segment)) = (hole, state.segment_of(point)) else {
         return false;
     };

@@ -173,7 +173,7 @@ impl<S: Storage> Store<S> {
         let state = &self.groups[&group];
         let first_frame = first_frame(self.align);
         let align = u64::try_from(self.align).expect("an alignment fits into 64 bits");
-        let size = gone.bytes.max(state.made_bytes);
+        let size = gone.bytes.max(state.damage.made_bytes);
         let identity = FileIdentity {
             first_frame,
             cluster: self.owner.cluster,
@@ -198,7 +198,7 @@ impl<S: Storage> Store<S> {
         let job = self.repair.as_ref()?;
         let bytes = job.outgrown()?;
         let state = self.groups.get_mut(&job.group)?;
-        state.made_bytes = bytes.max(job.len).saturating_mul(2);
+        state.damage.made_bytes = bytes.max(job.len).saturating_mul(2);
         Some(job.len)
     }
 
@@ -250,7 +250,7 @@ impl<S: Storage> Store<S> {
         if state.set_holes(covers, &holes) {
             self.journal.stage(group, None);
         }
-        let step = job.begin_copy(&self.owner, state.made_bytes);
+        let step = job.begin_copy(&self.owner, state.damage.made_bytes);
         self.repair_step(step);
     }
 
@@ -274,13 +274,13 @@ impl<S: Storage> Store<S> {
     fn rename_copy(&mut self) {
         let job = self.repair.as_mut().expect("the caller has one");
         let state = self.groups.get_mut(&job.group).expect("it was looked up");
-        if state.unlinking {
+        if state.chores.unlinking {
             // To be looked at again: it takes as long as this does.
             let group = job.group;
             self.hasten_unlink(group);
             return self.submit(Action::Repair, Op::Space);
         }
-        state.unlinking = true;
+        state.chores.unlinking = true;
         let op = job.rename();
         self.submit(Action::Repair, op);
     }
@@ -301,8 +301,8 @@ impl<S: Storage> Store<S> {
             .groups
             .get_mut(&group)
             .expect("it is not unlinked meanwhile");
-        state.unlinking = false;
-        state.made_bytes = 0;
+        state.chores.unlinking = false;
+        state.damage.made_bytes = 0;
         let written_end = job.written_end();
         if is_gone && !state.take_made(job.made()) {
             // The group's log has changed: nothing is missing there any more.
@@ -316,7 +316,7 @@ impl<S: Storage> Store<S> {
         let stale = segment.take_copy(written_end, bytes);
         learn_what_was_filled(state, job);
         if job.is_in(state) {
-            state.suspects.remove(&sequence);
+            state.damage.suspects.remove(&sequence);
             state.set_holes(covers, &[]);
         }
         let is_whole = state.record.quarantine.is_none();
@@ -370,9 +370,9 @@ impl<S: Storage> Store<S> {
         let sequence = job.sequence;
         let is_renaming = job.is_renaming();
         if let Some(state) = self.groups.get_mut(&group).filter(|_| !is_outgrown) {
-            state.repair_passed = Some(sequence);
+            state.damage.repair_passed = Some(sequence);
             // What was held up by the renaming goes on.
-            state.unlinking &= !is_renaming;
+            state.chores.unlinking &= !is_renaming;
         }
         self.close_repair(true);
         if matches!(reason, GivenUp::Storage(StorageError::NoSpace { .. })) {
@@ -407,7 +407,11 @@ impl<S: Storage> Store<S> {
 /// renamed. The repair that follows such a cut finds the file whole, and learns nothing.
 fn learn_what_was_filled(state: &mut Group, job: &RepairJob) {
     let (_, covered) = job.covers();
-    let holes = state.holes.iter().filter(|&&(first, _)| first <= covered);
+    let holes = state
+        .damage
+        .holes
+        .iter()
+        .filter(|&&(first, _)| first <= covered);
     let in_holes = holes.map(|&(_, last)| last).max().unwrap_or_default();
     let segment = state.segment_mut(job.sequence).expect("the caller has it");
     let kept = segment.last().max(in_holes);
@@ -466,10 +470,10 @@ fn repairable(state: &Group) -> Option<Repairable> {
     if state.dropping || state.is_quarantined_to_end() {
         return None;
     }
-    let with_hole = state.holes.iter();
+    let with_hole = state.damage.holes.iter();
     let with_hole = with_hole.filter_map(|&(first, _)| for_hole(state, first));
     let suspected = state.segments.iter();
-    let suspected = suspected.filter(|segment| state.suspects.contains(&segment.sequence));
+    let suspected = suspected.filter(|segment| state.damage.suspects.contains(&segment.sequence));
     let mut found: Vec<Repairable> = with_hole
         .chain(suspected.map(|segment| to_copy(state, segment)))
         .collect();
@@ -478,7 +482,7 @@ fn repairable(state: &Group) -> Option<Repairable> {
     found.retain(|it| it.sequence().is_some());
     let next = found
         .iter()
-        .position(|it| it.sequence() > state.repair_passed);
+        .position(|it| it.sequence() > state.damage.repair_passed);
     match found.is_empty() {
         false => Some(found.swap_remove(next.unwrap_or(0))),
         true => any.then_some(Repairable::Later),
@@ -486,7 +490,7 @@ fn repairable(state: &Group) -> Option<Repairable> {
 }
 
 fn to_copy(state: &Group, segment: &Segment) -> Repairable {
-    match segment.state == SegmentState::Active || state.sealing {
+    match segment.state == SegmentState::Active || state.chores.sealing {
         true => Repairable::Later,
         false => Repairable::Copy(segment.sequence),
     }
@@ -513,7 +517,9 @@ fn for_hole(state: &Group, first: LogIndex) -> Option<Repairable> {
         return Some(Repairable::Later);
     }
     // If the log ends with the hole, a file without entries has said so.
-    let above = next.map(|it| it.sequence).or(state.unused.first().copied());
+    let above = next
+        .map(|it| it.sequence)
+        .or(state.chores.unused.first().copied());
     // Behind all that the file has. Its own end may be bad; but a footer, or a number that is
     // missing, says that the entries lay in another.
     let between = segment.sequence.next().0..above.map_or(0, |it| it.0);
@@ -537,7 +543,7 @@ fn limit(state: &Group, at: usize) -> Position {
     if let Some(next) = state.segments.get(at + 1) {
         return next.start;
     }
-    let mut holes = state.holes.iter();
+    let mut holes = state.damage.holes.iter();
     let ends_bad =
         holes.any(|&(first, last)| first == segment.end.first() && last == state.end.before.index);
     match ends_bad {

@@ -85,13 +85,14 @@ impl<S: Storage> Store<S> {
         let first = state.start.first();
         let mut spares = Vec::new();
         for mut segment in retired {
-            state.to_close.extend(segment.file);
-            state.retired.push_back(segment.sequence);
+            state.chores.to_close.extend(segment.file);
+            state.chores.retired.push_back(segment.sequence);
             // What has rotted is not written to again.
-            let is_sound = !state.suspects.remove(&segment.sequence) && state.holes.is_empty();
+            let is_sound =
+                !state.damage.suspects.remove(&segment.sequence) && state.damage.holes.is_empty();
             spares.extend(segment.let_go().filter(|_| is_sound));
         }
-        if !state.holes.is_empty() {
+        if !state.damage.holes.is_empty() {
             if state.set_holes((LogIndex(1), first.before()), &[]) {
                 self.journal.stage(group, None);
             }
@@ -108,7 +109,7 @@ fn files_to_retire(state: &Group, offset: Offset) -> usize {
     // A cut right behind a file without entries hides that, sealed or not.
     let is_lasting = |it: &Segment| it.snapshot_at.is_some() && it.end != it.start;
     let newest_snapshot = segments.iter().rposition(is_lasting);
-    let is_spoken_for = |&behind: &usize| newest_snapshot >= Some(behind) && !state.sealing;
+    let is_spoken_for = |&behind: &usize| newest_snapshot >= Some(behind) && !state.chores.sealing;
     let (least, most) = match state.record.quarantine {
         None => (0, segments.len()),
         Some(quarantine) if quarantine.reaches_end => return 0,

@@ -230,7 +230,7 @@ impl<S: Storage> Store<S> {
                 .groups
                 .get_mut(&group)
                 .expect("the caller looked it up");
-            state.suspects.insert(sequence);
+            state.damage.suspects.insert(sequence);
             self.note_damaged(group);
         }
     }

@@ -76,7 +76,7 @@ impl<S: Storage> Store<S> {
         let Some(state) = self.groups.get_mut(&group) else {
             return;
         };
-        if state.sealing || state.dropping {
+        if state.chores.sealing || state.dropping {
             return;
         }
         let Some(sealable) = state.first_sealable() else {
@@ -85,9 +85,12 @@ impl<S: Storage> Store<S> {
         for passed in &mut state.segments[..sealable] {
             // Should it be repaired after all, its owner is asked again.
             passed.announced = false;
-            state.to_seal.retain(|(it, _)| *it != passed.sequence);
+            state
+                .chores
+                .to_seal
+                .retain(|(it, _)| *it != passed.sequence);
         }
-        let Some((sequence, snapshot)) = state.to_seal.front() else {
+        let Some((sequence, snapshot)) = state.chores.to_seal.front() else {
             return;
         };
         let (sequence, at) = (*sequence, snapshot.at);
@@ -98,17 +101,17 @@ impl<S: Storage> Store<S> {
             .iter_mut()
             .find(|segment| segment.sequence == sequence);
         let Some(segment) = segment.filter(|it| it.state == SegmentState::Closed) else {
-            state.to_seal.pop_front();
+            state.chores.to_seal.pop_front();
             self.dirty.insert(group);
             return;
         };
         if segment.last().max(at) > settled || (is_being_cut && !mutant!(SealBeforeCut)) {
             return;
         }
-        let job = new_job(segment, state.to_seal[0].1.clone(), self.align);
+        let job = new_job(segment, state.chores.to_seal[0].1.clone(), self.align);
         let is_ready = segment.file.is_some() && !segment.protected;
-        state.to_seal.pop_front();
-        state.sealing = true;
+        state.chores.to_seal.pop_front();
+        state.chores.sealing = true;
         self.seals.insert(group, job);
         match is_ready {
             true => self.seal_begins(group),
@@ -361,7 +364,7 @@ impl<S: Storage> Store<S> {
     fn end_seal(&mut self, group: GroupId) {
         self.seals.remove(&group);
         if let Some(state) = self.groups.get_mut(&group) {
-            state.sealing = false;
+            state.chores.sealing = false;
             self.dirty.insert(group);
         }
     }

@@ -1,0 +1,34 @@
+//! What a group knows of its bad files.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use highwater_record::Vacant;
+
+use crate::ids::{LogIndex, Sequence};
+
+/// What is bad, and how far its repair is. Vacant on a sound disk.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Damage {
+    /// Entries that are bad or missing, ascending, each first and last.
+    pub(crate) holes: Vec<(LogIndex, LogIndex)>,
+    /// Files of which something is bad, entries or not.
+    pub(crate) suspects: BTreeSet<Sequence>,
+    /// The file whose repair was given up last: others have their turn first.
+    pub(crate) repair_passed: Option<Sequence>,
+    /// How long a file must be that is made anew or was cut short, as far as attempts have shown.
+    pub(crate) made_bytes: u64,
+    /// Hidden files that are kept until the replica has rejoined.
+    pub(crate) kept: Vec<Sequence>,
+}
+
+impl Vacant for Damage {
+    fn vacant() -> &'static Damage {
+        static VACANT: LazyLock<Damage> = LazyLock::new(Damage::default);
+        &VACANT
+    }
+
+    fn is_vacant(&self) -> bool {
+        self == Damage::vacant()
+    }
+}

@@ -43,7 +43,7 @@ use rustc_hash::FxHashMap;
 use crate::counters::{ShardCounters, ShardGauges, ShardReport, count};
 use crate::io::{Input, Now, Output, Turn};
 use crate::memory::scarce;
-use crate::ops::{GroupId, OpId, OpQueue, ReplicaStatus};
+use crate::ops::{GroupConfig, GroupId, OpId, OpQueue, ReplicaStatus};
 use crate::partition::{Backlogs, Effects, Env, Origin, Partition, Restored};
 use crate::producer_state::ProducerCount;
 use crate::service::{Service, ServiceOutput};
@@ -109,6 +109,7 @@ pub struct Shard<S: Storage, V: Service> {
     producers: ProducerCount,
     /// How replicas here take part in their groups: the same for all that are placed alike.
     raft_configs: Vec<Arc<consensus::Config>>,
+    last_config: Arc<GroupConfig>,
     inputs: VecDeque<Input>,
     input_bytes: usize,
     outputs: VecDeque<Output>,
@@ -165,6 +166,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             next_remote: 0,
             producers: ProducerCount::default(),
             raft_configs: Vec::new(),
+            last_config: Arc::default(),
             inputs: VecDeque::new(),
             input_bytes: 0,
             outputs: VecDeque::new(),

@@ -46,18 +46,19 @@ impl Partition {
     ) {
         let bytes = what.bytes();
         let limit = match what {
-            Proposal::Batches(_) => self.spec.config.max_message_bytes,
+            Proposal::Batches(_) => self.config.max_message_bytes,
             Proposal::Owner(_) | Proposal::LogStart(_) => OWNER_BYTES_MAX,
         };
         let error = if bytes > limit {
             OpError::TooLarge { bytes, limit }
-        } else if self.queued_bytes.saturating_add(bytes) > queued_bytes_max(env.pool.budget())
+        } else if self.pending.queued_bytes.saturating_add(bytes)
+            > queued_bytes_max(env.pool.budget())
             && !mutant!(QueueUnbounded)
         {
             OpError::Busy("too much waits to be appended")
         } else {
-            self.queued_bytes += bytes;
-            self.queued.push_back(Queued { origin, what });
+            self.pending.queued_bytes += bytes;
+            self.pending.queued.push_back(Queued { origin, what });
             return;
         };
         env.effects.done.push((origin, Err(error)));
@@ -65,15 +66,15 @@ impl Partition {
 
     /// Proposes what is queued, as far as there is room.
     pub(super) fn admit_queued<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        while let Some(mut queued) = self.queued.pop_front() {
+        while let Some(mut queued) = self.pending.queued.pop_front() {
             let bytes = queued.what.bytes();
             match self.admit(env, &mut queued) {
-                Ok(Admitted::Proposed) => self.stalled_since = None,
+                Ok(Admitted::Proposed) => self.pending.stalled_since = None,
                 Ok(Admitted::Answered) => {}
                 Ok(Admitted::NoRoom) => {
                     let now = env.now.monotonic;
-                    if now < *self.stalled_since.get_or_insert(now) + STALL_MAX {
-                        self.queued.push_front(queued);
+                    if now < *self.pending.stalled_since.get_or_insert(now) + STALL_MAX {
+                        self.pending.queued.push_front(queued);
                         break;
                     }
                     let busy = OpError::Busy("nothing could be appended for a long time");
@@ -81,14 +82,15 @@ impl Partition {
                 }
                 Err(error) => env.effects.done.push((queued.origin, Err(error))),
             }
-            self.queued_bytes -= bytes;
+            self.pending.queued_bytes -= bytes;
         }
-        shrink_if_sparse(&mut self.queued);
+        shrink_if_sparse(&mut self.pending.queued);
     }
 
     /// When what is queued has waited for long enough: for a successor, or for room.
     pub(super) fn next_refusal(&self) -> Option<Duration> {
-        let since = self.stalled_since.filter(|_| !self.queued.is_empty())?;
+        let is_any_queued = !self.pending.queued.is_empty();
+        let since = self.pending.stalled_since.filter(|_| is_any_queued)?;
         Some(match self.is_leader() {
             true => since + STALL_MAX,
             false => self.successor_due,
@@ -106,7 +108,7 @@ impl Partition {
         if !self.is_leader() {
             return Err(self.not_leader());
         }
-        if env.is_stopping || self.waiting.is_full() || self.waits_for_disk(env.backlogs) {
+        if env.is_stopping || self.pending.waiting.is_full() || self.waits_for_disk(env.backlogs) {
             return Ok(Admitted::NoRoom);
         }
         match &mut queued.what {
@@ -117,7 +119,8 @@ impl Partition {
                     return Ok(Admitted::NoRoom);
                 };
                 let outcome = Outcome::Proposed { index };
-                self.waiting
+                self.pending
+                    .waiting
                     .await_commit(index, Some(queued.origin), outcome);
                 Ok(Admitted::Proposed)
             }
@@ -129,7 +132,8 @@ impl Partition {
                 let outcome = Outcome::LogStart {
                     log_start_offset: offset,
                 };
-                self.waiting
+                self.pending
+                    .waiting
                     .await_commit(index, Some(queued.origin), outcome);
                 Ok(Admitted::Proposed)
             }
@@ -145,7 +149,7 @@ impl Partition {
         let headers = batches.iter().map(|batch| &batch.header);
         // An only replica would wait in vain, and so would any for what has expired.
         if self.producers.is_incomplete()
-            && self.spec.replicas.len() > 1
+            && self.replicas.len() > 1
             && env.store.has_unexpired_hole(self.group)
             && headers.clone().any(|it| ProducerFacts::of(it).is_some())
         {
@@ -213,14 +217,15 @@ impl Partition {
         self.admitted_end = Some(offset);
         let outcome = Outcome::Produced {
             base_offset,
-            log_append_time_ms: self.spec.config.log_append_time.then_some(env.now.wall_ms),
+            log_append_time_ms: self.config.log_append_time.then_some(env.now.wall_ms),
             log_start_offset: self.log_start_offset,
         };
         if mutant!(AckBeforeCommit) {
             env.effects.done.push((origin, Ok(outcome)));
             return Ok(Admitted::Proposed);
         }
-        self.waiting
+        self.pending
+            .waiting
             .await_commit(index.previous(), Some(origin), outcome);
         Ok(Admitted::Proposed)
     }
@@ -239,13 +244,13 @@ impl Partition {
         for batch in batches {
             let len = batch.bytes.len();
             // What is not changed need not be summed again.
-            let changed = match self.spec.config.log_append_time {
+            let changed = match self.config.log_append_time {
                 true => len,
                 false => BATCH_PREFIX_BYTES,
             };
             let put = |bytes: &mut [u8]| {
                 stamp(bytes, offset, epoch);
-                if self.spec.config.log_append_time {
+                if self.config.log_append_time {
                     set_log_append_time(bytes, env.now.wall_ms);
                 }
             };
@@ -279,7 +284,6 @@ impl Partition {
         let outcome = Outcome::Produced {
             base_offset: original.base_offset,
             log_append_time_ms: self
-                .spec
                 .config
                 .log_append_time
                 .then_some(original.max_timestamp),
@@ -288,7 +292,9 @@ impl Partition {
         if end <= self.positions.high_watermark() {
             effects.done.push((origin, Ok(outcome)));
         } else {
-            self.waiting.await_original(end, origin, outcome, effects);
+            self.pending
+                .waiting
+                .await_original(end, origin, outcome, effects);
         }
     }
 
@@ -313,7 +319,7 @@ impl Partition {
     }
 
     fn arrive_proposal(&mut self, entry: NewEntry) {
-        self.arriving.push_back(Arriving {
+        self.pending.arriving.push_back(Arriving {
             entry,
             is_proposal: true,
         });

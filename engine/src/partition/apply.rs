@@ -5,12 +5,11 @@ use highwater_consensus::{
 };
 use highwater_log::storage::Storage;
 use highwater_log::{self as log, AppendError, HardState, NewEntry, Snapshot};
-use highwater_record::{BatchHeader, Buffer, Offset};
+use highwater_record::{BatchHeader, Buffer, Offset, OnDemand};
 
 use super::admit::control_entry;
 use super::producers::Producers;
 use super::room::Refusals;
-use super::spare::Round;
 use super::succession::Succession;
 use super::waiting::ReadPoint;
 use super::{Effects, Env, GroupState, Partition};
@@ -84,6 +83,7 @@ impl Partition {
         write: log::WriteId,
         metas: &[EntryMeta],
     ) {
+        self.is_busy = true;
         let mut entries = Vec::with_capacity(metas.len());
         for meta in metas {
             let entry = self.entry_of(env, meta);
@@ -129,8 +129,9 @@ impl Partition {
     /// The entry whose meta consensus has put out: a proposal's, a peer's, or a no-op of its own.
     fn entry_of<S: Storage>(&mut self, env: &Env<'_, S>, meta: &EntryMeta) -> NewEntry {
         let id = positions::id_to_log(meta.id);
-        let place = self.arriving.iter().position(|it| it.entry.id == id);
-        let Some(arriving) = place.and_then(|at| self.arriving.remove(at)) else {
+        let all = &mut self.pending.arriving;
+        let place = all.iter().position(|it| it.entry.id == id);
+        let Some(arriving) = place.and_then(|at| all.remove(at)) else {
             assert_eq!(
                 meta.kind,
                 EntryKind::Noop,
@@ -168,6 +169,7 @@ impl Partition {
         before: LogIndex,
     ) {
         let mut base = self
+            .pending
             .bases
             .remove(&before)
             .expect("a base is here when consensus installs it");
@@ -218,7 +220,9 @@ impl Partition {
             self.restate_log_start(env);
         }
         let high_watermark = self.positions.high_watermark();
-        self.waiting.committed(index, high_watermark, env.effects);
+        self.pending
+            .waiting
+            .committed(index, high_watermark, env.effects);
         self.seal_closed(env);
     }
 
@@ -228,7 +232,7 @@ impl Partition {
             return;
         }
         self.log_start_offset = offset;
-        self.waiting.wake_watchers(env.effects);
+        self.pending.waiting.wake_watchers(env.effects);
         self.free_files(env);
     }
 
@@ -259,11 +263,11 @@ impl Partition {
     pub(super) fn seal_closed<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         // After a start or a base the producers are further on, but not the moves of the log start.
         let at = positions::index_to_log(self.positions.committed());
-        while let Some(&(sequence, last)) = self.closed.front() {
+        while let Some(&(sequence, last)) = self.pending.closed.front() {
             if last > at {
                 break;
             }
-            self.closed.pop_front();
+            self.pending.closed.pop_front();
             let snapshot = Snapshot {
                 at,
                 state: self.group_state(env).encode(),
@@ -305,15 +309,15 @@ impl Partition {
             RoleKind::Follower | RoleKind::PreCandidate => {}
         }
         self.restart_making_way();
-        self.round = Round::default();
+        self.round = OnDemand::default();
         self.awaited = None;
         self.succession = Succession::at(self.positions.end_offset());
         self.refusals = Refusals::None;
-        self.stalled_since = None;
+        self.pending.stalled_since = None;
         self.note_role(env.now.monotonic, role);
         self.review_candidacy(leader.is_some());
-        self.waiting.leadership_lost(env.effects);
-        self.waiting.wake_watchers(env.effects);
+        self.pending.waiting.leadership_lost(env.effects);
+        self.pending.waiting.wake_watchers(env.effects);
         if let Some(leader) = leader {
             self.resumption = None;
             env.effects.leaders.push(LeaderHint {
@@ -338,7 +342,7 @@ impl Partition {
 
     /// A point in the log where reads are linearizable.
     fn barrier_ready<S: Storage>(&mut self, env: &mut Env<'_, S>, read: ReadId, index: LogIndex) {
-        let Some((origin, wanted)) = self.waiting.barriers.remove(&read) else {
+        let Some((origin, wanted)) = self.pending.waiting.barriers.remove(&read) else {
             return;
         };
         assert!(
@@ -369,7 +373,7 @@ impl Partition {
     }
 
     fn barrier_failed(&mut self, effects: &mut Effects, read: ReadId) {
-        if let Some((origin, _)) = self.waiting.barriers.remove(&read) {
+        if let Some((origin, _)) = self.pending.waiting.barriers.remove(&read) {
             effects.done.push((origin, Err(self.not_leader())));
         }
     }

@@ -22,7 +22,7 @@ pub(super) struct Awaited {
 impl Partition {
     /// Asks the leader to tell when what is synced here is committed, if anybody waits for that.
     pub(super) fn name_awaited(&mut self, effects: &mut Effects) {
-        if self.is_leader() || !self.waiting.is_watched() || self.is_silent() {
+        if self.is_leader() || !self.pending.waiting.is_watched() || self.is_silent() {
             return;
         }
         let (group, index) = (self.group, self.raft.synced_index());

@@ -67,7 +67,8 @@ impl Partition {
         if self.written_at.is_some_and(|at| now < at + WRITTEN_FOR) {
             return Urgency::Written;
         }
-        let asked = self.waiting.held.iter().map(|(_, op, _)| Urgency::of(op));
+        let held = self.pending.waiting.held.iter();
+        let asked = held.map(|(_, op, _)| Urgency::of(op));
         let rank = self.rank(self.raft.node());
         asked.min().unwrap_or(Urgency::Unasked { rank })
     }

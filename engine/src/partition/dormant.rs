@@ -45,7 +45,7 @@ impl Partition {
             && self.raft.term() == Term::ZERO
             && self.raft.last() == EntryId::ZERO
             && self.raft.role() == RoleKind::Follower
-            && self.waiting.held.is_empty()
+            && self.pending.waiting.held.is_empty()
     }
 
     /// When consensus is to be told that time has passed.
@@ -69,7 +69,7 @@ impl Partition {
 
     /// How many replicas are preferred to this one.
     pub(super) fn rank(&self, node: NodeId) -> u32 {
-        let replicas = self.spec.replicas.iter();
+        let replicas = self.replicas.iter();
         replicas.take_while(|&&it| it != node).map(|_| 1).sum()
     }
 
@@ -88,7 +88,7 @@ impl Partition {
         }
         // It may not campaign, or is to be the last who does. Nobody grants a pre-vote for no term, but it wakes them.
         let (term, last) = (Term::ZERO, EntryId::ZERO);
-        for to in self.spec.replicas.clone() {
+        for to in self.replicas.clone() {
             if let Some(session) = self.raft.session_of(to) {
                 self.send(
                     env,
@@ -197,7 +197,7 @@ impl Partition {
     pub(crate) fn resume<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         self.resumption = Some(Resumption::Electing);
         self.campaign_again(env);
-        if !self.waiting.held.is_empty() {
+        if !self.pending.waiting.held.is_empty() {
             self.wake(env);
         }
     }

@@ -33,10 +33,11 @@ impl Partition {
         last: log::LogIndex,
     ) {
         // A cut may have shortened those below it, which would keep it waiting for entries that are gone.
-        for (_, stale) in self.closed.iter_mut().filter(|(it, _)| *it < sequence) {
+        let closed = &mut self.pending.closed;
+        for (_, stale) in closed.iter_mut().filter(|(it, _)| *it < sequence) {
             *stale = last.min(*stale);
         }
-        self.closed.push_back((sequence, last));
+        closed.push_back((sequence, last));
         self.seal_closed(env);
     }
 

@@ -3,7 +3,7 @@
 //! Messages, completions and operations come in at any time of a turn; they are noted and the
 //! partition becomes dirty. Once a turn the shard [steps](Partition::step) it: what consensus
 //! wants is done, what producers sent is admitted and proposed, and what that brings is done
-//! too. Nothing here waits: what needs the disk or a quorum lies in [`Waiting`] until then.
+//! too. Nothing here waits: what needs the disk or a quorum lies in [`Pending`] until then.
 
 mod admit;
 mod apply;
@@ -14,6 +14,7 @@ mod candidacy;
 mod dormant;
 mod events;
 mod operate;
+mod pending;
 mod preferred;
 mod producers;
 mod read;
@@ -36,11 +37,11 @@ use highwater_consensus as consensus;
 use highwater_consensus::{Lane, LogIndex, NodeId, Raft, RoleKind, Session};
 use highwater_log::storage::Storage;
 use highwater_log::{self as log, Store};
-use highwater_record::{Buffer, BufferPool, Offset};
+use highwater_record::{Buffer, BufferPool, Offset, OnDemand};
 
 use crate::counters::{PartitionCounters, ShardCounters};
 use crate::io::{LeaderHint, Now, ShardId, Ticket};
-use crate::ops::{GroupConfig, GroupId, GroupSpec, OpId, OpResult, ReplicaStatus};
+use crate::ops::{GroupConfig, GroupId, OpId, OpResult, ReplicaStatus};
 use crate::peer::Section;
 use crate::positions::{self, Positions};
 use crate::shard::Lateness;
@@ -57,14 +58,12 @@ use awaited::Awaited;
 use backlog::Backlog;
 use candidacy::Candidacy;
 use dormant::Resumption;
+use pending::Pending;
 use preferred::GivingBack;
 use producers::Producers;
-use read::PendingRead;
 use room::Refusals;
-use send::SendQueue;
 use spare::Round;
 use succession::Succession;
-use waiting::{Queued, Waiting};
 
 /// Who asked for an operation, and what they call it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -146,7 +145,10 @@ struct Arriving {
 /// One replica of one group.
 pub(crate) struct Partition {
     group: GroupId,
-    spec: GroupSpec,
+    /// As in [`GroupSpec`](crate::GroupSpec).
+    replicas: Box<[NodeId]>,
+    /// Shared with the others of its topic.
+    config: Arc<GroupConfig>,
     raft: Raft,
     positions: Positions,
     producers: Producers,
@@ -154,32 +156,18 @@ pub(crate) struct Partition {
     log_start_offset: Offset,
     /// Whether no committed entry here says so yet: see [`retention`].
     is_log_start_ahead: bool,
-    waiting: Waiting,
-    /// Produces and proposals not yet admitted, in order.
-    queued: VecDeque<Queued>,
-    queued_bytes: usize,
-    /// Since when none of them has found room.
-    stalled_since: Option<Duration>,
-    /// Bytes of entries that consensus may put out as appends in this step, as they came: in the
-    /// order in which it puts them out, or nearly.
-    arriving: VecDeque<Arriving>,
-    /// Bases that came with messages handled in this step.
-    bases: BTreeMap<LogIndex, log::Base>,
-    reads: BTreeMap<u64, PendingRead>,
+    pending: OnDemand<Pending>,
+    /// Whether it has appended since it [shrank](Partition::shrink), and so keeps the room for more.
+    is_busy: bool,
     next_read: u64,
     /// The offset at which a fetch last found a batch too large for it, and that batch's bytes: its
     /// consumer asks again and again until it is this partition's turn. Boxed, as most have none.
     too_large: Option<Box<(Offset, usize)>>,
-    senders: BTreeMap<(NodeId, Lane), SendQueue>,
-    round: Round,
+    round: OnDemand<Round>,
     /// Boxed, as nobody waits at most followers.
     awaited: Option<Box<Awaited>>,
-    /// What was read for a follower far behind, until consensus has said what of it to send.
-    chunks: BTreeMap<NodeId, Vec<log::Entry>>,
     /// Where the next proposal of this step begins, if there was one.
     admitted_end: Option<Offset>,
-    /// Files that are full, until all in them is committed.
-    closed: VecDeque<(log::Sequence, log::LogIndex)>,
     /// The disk holds something that contradicts the leader: this replica takes part no more.
     frozen: Option<String>,
     /// Whether a peer has denied what is committed here. It does so with each beat, and that is one alarm.
@@ -188,8 +176,8 @@ pub(crate) struct Partition {
     /// Whether a follower has said busy since the last look for what may go.
     was_follower_busy: bool,
     supplier: repair::Supplier,
-    making_way: repair::MakingWay,
-    giving_back: GivingBack,
+    making_way: OnDemand<repair::MakingWay>,
+    giving_back: OnDemand<GivingBack>,
     backlog: Option<Box<Backlog>>,
     /// When it first heard another replica campaign: see [dormant].
     campaign_heard_at: Option<Duration>,
@@ -208,47 +196,49 @@ pub(crate) struct Partition {
     kept_place: Option<KeptPlace>,
 }
 
+// A node has thousands: what an idle one has no use for belongs into an `OnDemand`.
+#[cfg(test)]
+const _: () = assert!(size_of::<Partition>() <= 1_024);
+
 impl Partition {
     /// A replica with what its disk remembers.
     pub(crate) fn new(
-        spec: GroupSpec,
-        config: Arc<consensus::Config>,
+        group: GroupId,
+        replicas: Box<[NodeId]>,
+        config: Arc<GroupConfig>,
+        raft_config: Arc<consensus::Config>,
         restored: Restored,
         seed: u64,
         now: Now,
     ) -> Result<Partition, consensus::ConfigError> {
-        let raft = Raft::new(config, restored.raft, seed, now.monotonic)?;
+        let raft = Raft::new(raft_config, restored.raft, seed, now.monotonic)?;
+        let mut pending = OnDemand::<Pending>::default();
+        pending.closed = restored.closed;
+        pending.release();
         Ok(Partition {
-            group: spec.group,
-            spec,
+            group,
+            replicas,
+            config,
             raft,
             positions: restored.positions,
             producers: restored.producers,
             succession: Succession::default(),
             log_start_offset: restored.log_start_offset,
             is_log_start_ahead: false,
-            waiting: Waiting::default(),
-            queued: VecDeque::new(),
-            queued_bytes: 0,
-            stalled_since: None,
-            arriving: VecDeque::new(),
-            bases: BTreeMap::new(),
-            reads: BTreeMap::new(),
+            pending,
+            is_busy: false,
             next_read: 0,
             too_large: None,
-            senders: BTreeMap::new(),
-            round: Round::default(),
+            round: OnDemand::default(),
             awaited: None,
-            chunks: BTreeMap::new(),
             admitted_end: None,
-            closed: restored.closed,
             frozen: None,
             was_contradicted: false,
             retention_due: now.monotonic + retention::INTERVAL,
             was_follower_busy: false,
             supplier: repair::Supplier::default(),
-            making_way: repair::MakingWay::default(),
-            giving_back: GivingBack::default(),
+            making_way: OnDemand::default(),
+            giving_back: OnDemand::default(),
             backlog: None,
             campaign_heard_at: None,
             has_given_way: false,
@@ -276,8 +266,8 @@ impl Partition {
     }
 
     /// What can be changed is changed.
-    pub(crate) fn configure(&mut self, config: GroupConfig) {
-        self.spec.config = config;
+    pub(crate) fn configure(&mut self, config: Arc<GroupConfig>) {
+        self.config = config;
     }
 
     pub(crate) fn is_leader(&self) -> bool {
@@ -291,7 +281,7 @@ impl Partition {
 
     /// Appends with entries on their way to followers; none unless leading.
     pub(crate) fn appends_in_flight(&self) -> usize {
-        let replicas = self.spec.replicas.iter();
+        let replicas = self.replicas.iter();
         replicas
             .map(|&replica| self.raft.in_flight_appends(replica))
             .sum()
@@ -306,7 +296,7 @@ impl Partition {
         let is_asleep = self.is_waited_for() || is_heard;
         let election = self.raft_timeout(lateness).filter(|_| !is_asleep);
         let retention = self.is_leader().then_some(self.retention_due);
-        let held_until = self.waiting.held_until();
+        let held_until = self.pending.waiting.held_until();
         let (giving_back, round) = (self.next_giving_back(), self.next_round());
         let (backlog, way) = (self.next_look_at_backlog(), self.next_making_way());
         [
@@ -342,22 +332,26 @@ impl Partition {
     pub(crate) fn step<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         self.apply_outputs(env);
         // Its memory, too: there are thousands of replicas, and few have anything at a time.
-        self.arriving = VecDeque::new();
-        self.bases.clear();
+        self.pending.arriving = VecDeque::new();
+        self.pending.bases.clear();
         self.note_backlog(env);
         self.release_held(env);
         self.admit_queued(env);
         self.apply_outputs(env);
-        assert!(self.arriving.is_empty(), "what was proposed is put out");
+        assert!(
+            self.pending.arriving.is_empty(),
+            "what was proposed is put out"
+        );
         self.replicate(env);
         self.name_awaited(env.effects);
         self.tell_awaited(env.effects);
         // What consensus wanted of them it has sent by now.
-        self.chunks.clear();
+        self.pending.chunks.clear();
         if self.is_frozen() {
             env.windows.forget(self.group);
             self.end(env);
         }
+        self.release_vacant();
     }
 
     /// Gives back memory that only a busy replica has use for. Whatever waits goes on waiting.
@@ -365,12 +359,20 @@ impl Partition {
         self.raft.shrink();
         self.positions.shrink();
         self.producers.shrink();
-        self.waiting.shrink();
-        self.queued.shrink_to_fit();
-        self.arriving.shrink_to_fit();
-        self.closed.shrink_to_fit();
-        shrink_map(&mut self.reads);
-        shrink_map(&mut self.senders);
+        self.is_busy = false;
+        self.release_vacant();
+        if let Some(pending) = self.pending.if_present() {
+            pending.shrink();
+        }
+    }
+
+    /// The log reports only after reads and writes that a group is idle, so what else has taken room gives it back here.
+    fn release_vacant(&mut self) {
+        if !self.is_busy {
+            self.pending.release();
+            self.making_way.release();
+            self.giving_back.release();
+        }
     }
 
     /// A message of a peer about this group.
@@ -398,7 +400,7 @@ impl Partition {
             }
             Section::Base { message, base, .. } => {
                 let before = positions::index_from_log(base.start.before.index);
-                self.bases.insert(before, base);
+                self.pending.bases.insert(before, base);
                 message
             }
             Section::Awaited { index, .. } => return self.handle_awaited(from, index),
@@ -445,20 +447,24 @@ impl Partition {
             body_crc: entry.body_crc,
             chain: Some(entry.chain),
         };
-        self.arriving.push_back(Arriving {
+        self.pending.arriving.push_back(Arriving {
             entry,
             is_proposal: false,
         });
     }
 
     pub(crate) fn handle_peer_up(&mut self, now: Now, peer: NodeId, session: Session) {
-        self.senders.retain(|(to, _), _| *to != peer);
+        if let Some(pending) = self.pending.if_present() {
+            pending.forget_sends(peer);
+        }
         self.raft.handle_peer_up(now.monotonic, peer, session);
     }
 
     pub(crate) fn handle_peer_down(&mut self, now: Now, peer: NodeId, session: Session) {
-        self.senders.retain(|(to, _), _| *to != peer);
-        self.chunks.remove(&peer);
+        if let Some(pending) = self.pending.if_present() {
+            pending.forget_sends(peer);
+            pending.chunks.remove(&peer);
+        }
         self.raft.handle_peer_down(now.monotonic, peer, session);
     }
 
@@ -473,7 +479,8 @@ impl Partition {
         {
             self.raft.handle_timeout(env.now.monotonic);
         }
-        self.waiting
+        self.pending
+            .waiting
             .expire_held(env.now.monotonic, env.effects, || {
                 crate::ops::OpError::NotLeader {
                     leader: self.raft.leader(),

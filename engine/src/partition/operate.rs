@@ -26,7 +26,7 @@ impl Partition {
             return env.effects.done.push((origin, Err(error)));
         }
         // Behind those that wait already, or a producer's batches would change their order.
-        let must_wait = self.was_never_led() || !self.waiting.held.is_empty();
+        let must_wait = self.was_never_led() || !self.pending.waiting.held.is_empty();
         if must_wait && wants_leader(&op) {
             return self.hold(env, origin, op);
         }
@@ -52,7 +52,7 @@ impl Partition {
                 if self.raft.commit_index() > above {
                     Ok(Outcome::Moved)
                 } else {
-                    match self.waiting.indexes.watch(above, origin) {
+                    match self.pending.waiting.indexes.watch(above, origin) {
                         Ok(()) => return,
                         Err(error) => Err(error),
                     }
@@ -77,7 +77,7 @@ impl Partition {
     fn watch_offset<S: Storage>(&mut self, env: &mut Env<'_, S>, origin: Origin, above: Offset) {
         if self.positions.high_watermark() > above {
             env.effects.done.push((origin, Ok(Outcome::Moved)));
-        } else if let Err(error) = self.waiting.offsets.watch(above, origin) {
+        } else if let Err(error) = self.pending.waiting.offsets.watch(above, origin) {
             env.effects.done.push((origin, Err(error)));
         } else {
             self.name_awaited(env.effects);
@@ -87,23 +87,25 @@ impl Partition {
     /// Whether a fetch or a watch may have left something for a [`step`](Self::step): only one that waits
     /// for a leader or for a read point has told consensus anything.
     pub(crate) fn needs_step_after_read(&self) -> bool {
-        !self.waiting.held.is_empty() || !self.waiting.barriers.is_empty()
+        !self.pending.waiting.held.is_empty() || !self.pending.waiting.barriers.is_empty()
     }
 
     /// Whoever asked no longer waits. That leaves nothing for a step.
     pub(crate) fn handle_cancel<S: Storage>(&mut self, env: &mut Env<'_, S>, origin: Origin) {
-        self.waiting.cancel(origin, env.effects);
+        self.pending.waiting.cancel(origin, env.effects);
+        // No step follows.
+        self.release_vacant();
     }
 
     /// The replica is to be dropped, or frozen: everything that waits is answered.
     pub(crate) fn end<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         let frozen = self.frozen.clone();
         let error = frozen.map_or(OpError::UnknownGroup, OpError::Storage);
-        self.waiting.end(env.effects, &error);
-        let queued = std::mem::take(&mut self.queued).into_iter();
+        self.pending.waiting.end(env.effects, &error);
+        let queued = std::mem::take(&mut self.pending.queued).into_iter();
         let queued = queued.map(|queued| queued.origin);
         // What the disk still delivers finds nobody here.
-        let reads = std::mem::take(&mut self.reads).into_values();
+        let reads = std::mem::take(&mut self.pending.reads).into_values();
         let reads = reads.filter_map(|read| read.origin());
         for origin in queued.chain(reads) {
             env.effects.done.push((origin, Err(error.clone())));
@@ -136,13 +138,13 @@ impl Partition {
 
     /// The first request wakes a group that has not elected anybody yet.
     fn hold<S: Storage>(&mut self, env: &mut Env<'_, S>, origin: Origin, op: Op) {
-        if self.waiting.held.len() >= WAITING_MAX {
+        if self.pending.waiting.held.len() >= WAITING_MAX {
             let busy = OpError::Busy("too many wait for a leader");
             return env.effects.done.push((origin, Err(busy)));
         }
         let until = env.now.monotonic + HELD_MAX;
         self.move_up_for(&op);
-        self.waiting.held.push_back((origin, op, until));
+        self.pending.waiting.held.push_back((origin, op, until));
         if self.was_never_led() {
             self.wake(env);
         }
@@ -153,7 +155,7 @@ impl Partition {
         if self.was_never_led() {
             return;
         }
-        for (origin, op, _) in std::mem::take(&mut self.waiting.held) {
+        for (origin, op, _) in std::mem::take(&mut self.pending.waiting.held) {
             self.handle_op(env, origin, op);
         }
     }
@@ -282,7 +284,7 @@ impl Partition {
     ) {
         match self.raft.read_index() {
             Ok(read) => {
-                self.waiting.barriers.insert(read, (origin, what));
+                self.pending.waiting.barriers.insert(read, (origin, what));
             }
             Err(ReadError::NotLeader { .. }) => {
                 env.effects.done.push((origin, Err(self.not_leader())));
@@ -318,7 +320,7 @@ impl Partition {
             CONTROLLER => positions::controller_offset(self.raft.commit_index()),
             _ => self.positions.high_watermark(),
         };
-        let replicas = self.spec.replicas.iter();
+        let replicas = self.replicas.iter();
         let voters = replicas.map(|&node| QuorumReplica {
             node,
             log_end_offset: self.synced_offset(env, node),
@@ -351,7 +353,7 @@ impl Partition {
     /// The voter with the longest log, if there is another one at all. Where several have it, groups
     /// take turns: a node that stops leaves what it led to all others alike.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
-        let replicas = &self.spec.replicas;
+        let replicas = &self.replicas;
         let others = replicas.iter().filter(|&&node| node != self.raft.node());
         let others = others.filter_map(|&node| Some((self.raft.match_index(node)?, node)));
         let others: Vec<_> = others.collect();
@@ -364,7 +366,7 @@ impl Partition {
     /// One of `nodes`, which are not none: another for each `turn`, and for each group of a leader.
     pub(super) fn in_turn(&self, nodes: &[NodeId], turn: usize) -> NodeId {
         // Groups that were placed one after the other, and are led by one node, are so far apart.
-        let first = usize::try_from(self.group.0).unwrap_or(0) / self.spec.replicas.len();
+        let first = usize::try_from(self.group.0).unwrap_or(0) / self.replicas.len();
         nodes[first.wrapping_add(turn) % nodes.len()]
     }
 

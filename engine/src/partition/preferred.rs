@@ -6,10 +6,12 @@
 //! `auto.leader.rebalance.enable`). The controller's group stays where it is: nobody is served
 //! any faster for it.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use highwater_consensus::{NodeId, RoleKind};
 use highwater_log::storage::Storage;
+use highwater_record::Vacant;
 
 use super::{Env, Partition};
 use crate::ops::{CONTROLLER, GroupId};
@@ -32,7 +34,7 @@ const LOTS: u32 = 64;
 const LOTS_SPAN: Duration = Duration::from_secs(10);
 
 /// When a replica that leads in the preferred one's stead gives leadership back.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct GivingBack {
     /// Nothing unless it leads in another's stead.
     due: Option<Duration>,
@@ -55,6 +57,17 @@ impl Default for GivingBack {
     }
 }
 
+impl Vacant for GivingBack {
+    fn vacant() -> &'static GivingBack {
+        static VACANT: LazyLock<GivingBack> = LazyLock::new(GivingBack::default);
+        &VACANT
+    }
+
+    fn is_vacant(&self) -> bool {
+        self == GivingBack::vacant()
+    }
+}
+
 impl GivingBack {
     fn begin(&mut self, now: Duration, group: GroupId) {
         if now >= self.kept_at {
@@ -74,7 +87,7 @@ impl GivingBack {
 impl Partition {
     /// Who is to lead, if that is another.
     pub(super) fn stands_in_for(&self) -> Option<NodeId> {
-        let preferred = self.spec.replicas.first().copied();
+        let preferred = self.replicas.first().copied();
         preferred.filter(|&it| it != self.raft.node() && self.group != CONTROLLER)
     }
 

@@ -187,7 +187,7 @@ impl Partition {
                 // As if there were nothing more yet: the consumer waits, and asks again.
                 return self.fetch_done(env.effects, gather);
             }
-            if self.reads.len() >= READS_MAX {
+            if self.pending.reads.len() >= READS_MAX {
                 let busy = OpError::Busy("too many reads are under way");
                 return env.effects.done.push((gather.origin, Err(busy)));
             }
@@ -207,7 +207,9 @@ impl Partition {
                     // Once for the buffer that the disk will fill, which is not there yet, and once
                     // while both count.
                     gather.promised = env.pool.budget().charge(2 * room).ok();
-                    self.reads.insert(ticket.0, PendingRead::Fetch(gather));
+                    self.pending
+                        .reads
+                        .insert(ticket.0, PendingRead::Fetch(gather));
                     return;
                 }
                 Err(error) => return self.fetch_failed(env.effects, gather, error),
@@ -308,7 +310,7 @@ impl Partition {
             let nothing = self.entries_done(Vec::new());
             return env.effects.done.push((origin, Ok(nothing)));
         }
-        if self.reads.len() >= READS_MAX {
+        if self.pending.reads.len() >= READS_MAX {
             let busy = OpError::Busy("too many reads are under way");
             return env.effects.done.push((origin, Err(busy)));
         }
@@ -323,7 +325,7 @@ impl Partition {
                     max_bytes,
                     attempt,
                 };
-                self.reads.insert(ticket.0, read);
+                self.pending.reads.insert(ticket.0, read);
                 return;
             }
             Err(error) => Err(self.read_failed(error)),
@@ -354,7 +356,8 @@ impl Partition {
     }
 
     pub(super) fn await_timestamp(&mut self, ticket: log::Ticket, origin: Origin) {
-        self.reads
+        self.pending
+            .reads
             .insert(ticket.0, PendingRead::Timestamp { origin });
     }
 
@@ -365,7 +368,7 @@ impl Partition {
         ticket: log::Ticket,
         result: Result<Vec<Entry>, ReadError>,
     ) {
-        match self.reads.remove(&ticket.0) {
+        match self.pending.reads.remove(&ticket.0) {
             Some(PendingRead::Send { to, lane }) => self.send_read(env, to, lane, ticket, result),
             Some(PendingRead::CatchUp { to, session }) => self.chunk_read(to, session, result),
             Some(PendingRead::Fetch(mut gather)) => match result {
@@ -417,7 +420,7 @@ impl Partition {
         ticket: log::Ticket,
         result: Result<Option<TimestampOffset>, ReadError>,
     ) {
-        if let Some(PendingRead::Timestamp { origin }) = self.reads.remove(&ticket.0) {
+        if let Some(PendingRead::Timestamp { origin }) = self.pending.reads.remove(&ticket.0) {
             let result = result
                 .map(|found| self.timestamp_found(found))
                 .map_err(|error| self.read_failed(error));
@@ -446,7 +449,7 @@ impl Partition {
         origin: Origin,
         timestamp: i64,
     ) {
-        if self.reads.len() >= READS_MAX {
+        if self.pending.reads.len() >= READS_MAX {
             let busy = OpError::Busy("too many reads are under way");
             return self.done(env.effects, origin, Err(busy));
         }

@@ -4,12 +4,13 @@
 //! leader or not: what it gives is believed for its chain, not for its word. A leader whose holes
 //! stay makes way for others: it hands over, or if it can bring nobody that far it falls silent.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use highwater_consensus::{Lane, LogIndex, Message, NodeId, Session};
 use highwater_log::storage::Storage;
 use highwater_log::{self as log, Entry, EntryKind, Read, ReadError};
-use highwater_record::BatchHeader;
+use highwater_record::{BatchHeader, Vacant};
 
 use super::read::{PendingRead, READS_MAX};
 use super::{Effects, Env, Partition, PeerSend};
@@ -27,7 +28,7 @@ const HOLE_PATIENCE: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: usize = 5;
 
 /// A leader's way out, when its log has a hole or it can commit nothing.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MakingWay {
     /// When it is to hand over; nothing while the log is whole, or another leads.
     due: Option<Duration>,
@@ -39,6 +40,17 @@ pub(super) struct MakingWay {
     is_silent: bool,
     /// The followers that have said busy before anything was committed in its term.
     busy: Vec<NodeId>,
+}
+
+impl Vacant for MakingWay {
+    fn vacant() -> &'static MakingWay {
+        static VACANT: LazyLock<MakingWay> = LazyLock::new(MakingWay::default);
+        &VACANT
+    }
+
+    fn is_vacant(&self) -> bool {
+        self == MakingWay::vacant()
+    }
 }
 
 /// What moves while a leader is of use: the commit index, and what each follower holds.
@@ -66,7 +78,7 @@ impl Partition {
         from: log::LogIndex,
         last: log::LogIndex,
     ) {
-        let replicas = self.spec.replicas.iter();
+        let replicas = self.replicas.iter();
         let there = replicas.filter_map(|&to| Some((to, self.raft.session_of(to)?)));
         let there: Vec<(NodeId, Session)> = there.collect();
         if there.is_empty() || self.is_frozen() {
@@ -98,7 +110,7 @@ impl Partition {
         let Some(session) = self.raft.session_of(from) else {
             return;
         };
-        if self.is_frozen() || self.reads.len() >= READS_MAX {
+        if self.is_frozen() || self.pending.reads.len() >= READS_MAX {
             return;
         }
         let (first, last) = (
@@ -114,7 +126,7 @@ impl Partition {
             Ok(Read::Pending) => {
                 let to = from;
                 let read = PendingRead::Supply { to, session, last };
-                self.reads.insert(ticket.0, read);
+                self.pending.reads.insert(ticket.0, read);
             }
             Err(error) => self.supply_read(env.effects, (from, session), last, Err(error)),
         }
@@ -236,7 +248,7 @@ impl Partition {
             return;
         }
         let Some(due) = self.making_way.due else {
-            let rounds = self.making_way.turns / self.spec.replicas.len();
+            let rounds = self.making_way.turns / self.replicas.len();
             self.making_way.due = Some(now + HOLE_PATIENCE * (1 << rounds.min(DOUBLINGS_MAX)));
             self.making_way.reached = self.reached();
             return;
@@ -251,7 +263,7 @@ impl Partition {
         let (commit, last) = (self.raft.commit_index(), self.raft.last().index);
         // Under load something is always in flight. A transfer waits for that.
         let needed = if has_moved { commit } else { last };
-        let others = self.spec.replicas.iter().copied();
+        let others = self.replicas.iter().copied();
         let others: Vec<NodeId> = others
             .filter(|&node| has_hole && self.raft.match_index(node) >= Some(needed))
             .collect();
@@ -288,11 +300,11 @@ impl Partition {
     fn is_ahead_of_room(&self) -> bool {
         let busy = self.making_way.busy.iter();
         let there = busy.filter_map(|&it| self.raft.session_of(it));
-        there.count() > self.spec.replicas.len() / 2 && !self.raft.leads_with_commit()
+        there.count() > self.replicas.len() / 2 && !self.raft.leads_with_commit()
     }
 
     fn reached(&self) -> Reached {
-        let replicas = self.spec.replicas.iter();
+        let replicas = self.replicas.iter();
         Reached {
             commit: self.raft.commit_index(),
             matched: replicas.map(|&node| self.raft.match_index(node)).collect(),

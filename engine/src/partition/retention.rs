@@ -48,14 +48,14 @@ impl Partition {
             let outcome = Outcome::LogStart {
                 log_start_offset: offset,
             };
-            self.waiting.await_commit(index, None, outcome);
+            self.pending.waiting.await_commit(index, None, outcome);
             self.apply_outputs(env);
         }
     }
 
     /// Where the log is to start, if that is further on.
     fn surplus_end<S: Storage>(&self, env: &Env<'_, S>) -> Option<Offset> {
-        let config = &self.spec.config;
+        let config = &self.config;
         let is_doubted = env.is_wall_doubted && !mutant!(RetentionBelievesClock);
         let retention = Retention {
             bytes: config.retention_bytes,

@@ -81,7 +81,7 @@ impl Partition {
 
     /// Nobody, unless the others are a quorum: a leader that cannot commit does not even serve readers.
     fn successor_without_me(&self, turn: usize) -> Option<NodeId> {
-        let (replicas, commit) = (&self.spec.replicas, self.raft.commit_index());
+        let (replicas, commit) = (&self.replicas, self.raft.commit_index());
         let has_all = |&node: &NodeId| self.raft.match_index(node) >= Some(commit);
         let others: Vec<NodeId> = replicas.iter().copied().filter(has_all).collect();
         (others.len() > replicas.len() / 2).then(|| self.in_turn(&others, turn))
@@ -92,7 +92,7 @@ impl Partition {
 impl Partition {
     /// Whether this is an offer of leadership that is better not taken.
     pub(super) fn declines<S: Storage>(&self, store: &mut Store<S>, message: &Message) -> bool {
-        let bytes = self.spec.config.max_message_bytes;
+        let bytes = self.config.max_message_bytes;
         matches!(message, Message::TimeoutNow { .. })
             && self.group != CONTROLLER
             && store.reserve(self.group, bytes).is_err()

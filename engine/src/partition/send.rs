@@ -51,8 +51,8 @@ impl Partition {
             return;
         }
         self.advance_round(env.now.monotonic, env.spare_follower_interval);
-        for at in 0..self.spec.replicas.len() {
-            let to = self.spec.replicas[at];
+        for at in 0..self.replicas.len() {
+            let to = self.replicas[at];
             if to != self.raft.node() {
                 self.replicate_to(env, to);
             }
@@ -109,7 +109,7 @@ impl Partition {
             read: None,
             failed: 0,
         };
-        if let Some(queue) = self.senders.get_mut(&(to, lane)) {
+        if let Some(queue) = self.pending.senders.get_mut(&(to, lane)) {
             return queue.unsent.push_back(unsent);
         }
         match self.collect(env, to, lane, &mut unsent) {
@@ -117,14 +117,16 @@ impl Partition {
             Collected::Gone => {}
             Collected::Pending => {
                 let unsent = VecDeque::from([unsent]);
-                self.senders.insert((to, lane), SendQueue { unsent });
+                self.pending
+                    .senders
+                    .insert((to, lane), SendQueue { unsent });
             }
         }
     }
 
     /// Sends from the front of a queue until a message waits.
     pub(super) fn send_queued<S: Storage>(&mut self, env: &mut Env<'_, S>, to: NodeId, lane: Lane) {
-        let Some(mut queue) = self.senders.remove(&(to, lane)) else {
+        let Some(mut queue) = self.pending.senders.remove(&(to, lane)) else {
             return;
         };
         while let Some(mut unsent) = queue.unsent.pop_front() {
@@ -133,7 +135,7 @@ impl Partition {
                 Collected::Gone => {}
                 Collected::Pending => {
                     queue.unsent.push_front(unsent);
-                    self.senders.insert((to, lane), queue);
+                    self.pending.senders.insert((to, lane), queue);
                     return;
                 }
             }
@@ -149,7 +151,7 @@ impl Partition {
         ticket: log::Ticket,
         result: Result<Vec<Entry>, log::ReadError>,
     ) {
-        let Some(queue) = self.senders.get_mut(&(to, lane)) else {
+        let Some(queue) = self.pending.senders.get_mut(&(to, lane)) else {
             return;
         };
         // What was read for an earlier session nobody waits for any more.
@@ -182,7 +184,7 @@ impl Partition {
             return Collected::Whole;
         };
         if unsent.entries.is_empty() && lane == Lane::Bulk {
-            unsent.entries = self.chunks.remove(&to).unwrap_or_default();
+            unsent.entries = self.pending.chunks.remove(&to).unwrap_or_default();
         }
         loop {
             unsent.entries.truncate(metas.len());
@@ -206,7 +208,9 @@ impl Partition {
                 Ok(Read::Ready(entries)) => unsent.entries.extend(entries),
                 Ok(Read::Pending) => {
                     unsent.read = Some(ticket);
-                    self.reads.insert(ticket.0, PendingRead::Send { to, lane });
+                    self.pending
+                        .reads
+                        .insert(ticket.0, PendingRead::Send { to, lane });
                     return Collected::Pending;
                 }
                 Err(error) => {
@@ -283,7 +287,7 @@ impl Partition {
             Ok(Read::Ready(entries)) => self.chunk_read(to, session, Ok(entries)),
             Ok(Read::Pending) => {
                 let read = PendingRead::CatchUp { to, session };
-                self.reads.insert(ticket.0, read);
+                self.pending.reads.insert(ticket.0, read);
             }
             Err(error) => self.chunk_read(to, session, Err(error)),
         }
@@ -301,7 +305,7 @@ impl Partition {
             Vec::new()
         });
         let metas: Vec<EntryMeta> = entries.iter().map_while(positions::meta).collect();
-        self.chunks.insert(to, entries);
+        self.pending.chunks.insert(to, entries);
         self.raft.handle_chunk(to, session, &metas);
     }
 }

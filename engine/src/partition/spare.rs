@@ -11,9 +11,11 @@
 //!
 //! To consensus all of this is a network that delays messages: what counts as committed is the same.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use highwater_consensus::{LogIndex, Membership, NodeId, NodeSet};
+use highwater_record::Vacant;
 
 use super::Partition;
 use crate::ops::CONTROLLER;
@@ -22,7 +24,7 @@ use crate::ops::CONTROLLER;
 const LARGE_APPEND_BYTES: u64 = 256 << 10;
 
 /// A leader's current round, and who has to wait for the next.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Round {
     /// Entries up to here go to all.
     last: LogIndex,
@@ -31,6 +33,17 @@ pub(super) struct Round {
     /// `last` is not known to be committed, so `spare` is as the round before has left it.
     is_racing: bool,
     spare: NodeSet,
+}
+
+impl Vacant for Round {
+    fn vacant() -> &'static Round {
+        static VACANT: LazyLock<Round> = LazyLock::new(Round::default);
+        &VACANT
+    }
+
+    fn is_vacant(&self) -> bool {
+        self == Round::vacant()
+    }
 }
 
 impl Partition {
@@ -44,7 +57,7 @@ impl Partition {
             self.round.spare = self.losers();
             self.round.is_racing = false;
         }
-        let (round, last) = (&mut self.round, self.raft.last().index);
+        let (round, last) = (&mut *self.round, self.raft.last().index);
         if last > round.last && now >= round.ends_at {
             if round.is_racing {
                 round.spare = NodeSet::default();
@@ -75,7 +88,7 @@ impl Partition {
             true => self.raft.synced_index() >= self.round.last,
             false => self.raft.match_index(node) >= Some(self.round.last),
         };
-        let replicas = self.spec.replicas.iter().copied();
+        let replicas = self.replicas.iter().copied();
         let followers = replicas.filter(|&node| node != own && Some(node) != preferred);
         let candidates = self.round.spare.iter().chain(followers);
         not_needed(self.raft.membership(), candidates, has_synced)

@@ -38,7 +38,7 @@ impl Partition {
             return false;
         };
         let last = self.producers.last_offset_of(id);
-        self.spec.replicas.len() > 1
+        self.replicas.len() > 1
             && last.is_some_and(|last| last < self.succession.end_offset)
             && self.succession.excused.insert(id)
     }

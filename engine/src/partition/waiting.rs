@@ -86,6 +86,23 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
+    pub(super) fn is_empty(&self) -> bool {
+        let Waiting {
+            uncommitted,
+            duplicates,
+            offsets,
+            indexes,
+            barriers,
+            held,
+        } = self;
+        uncommitted.is_empty()
+            && duplicates.is_empty()
+            && offsets.is_empty()
+            && indexes.is_empty()
+            && barriers.is_empty()
+            && held.is_empty()
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.uncommitted.len() >= WAITING_MAX
     }

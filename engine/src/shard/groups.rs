@@ -8,7 +8,7 @@ use highwater_log::storage::Storage;
 
 use super::{OpenShardError, Shard};
 use crate::io::Now;
-use crate::ops::{CONTROLLER, GroupCommand, GroupId, GroupSpec};
+use crate::ops::{CONTROLLER, GroupCommand, GroupConfig, GroupId, GroupSpec};
 use crate::partition::{KeptPlace, Partition, Restored};
 use crate::service::Service;
 
@@ -43,6 +43,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             GroupCommand::Retain { below, live } => self.retain_groups(now, below, &live),
             GroupCommand::Configure { group, config } => {
                 let log_config = crate::positions::group_config(&config);
+                let config = self.shared_config(config);
                 if let Some(partition) = self.partitions.get_mut(&group) {
                     partition.configure(config);
                     if let Err(error) = self.store.configure_group(group, log_config) {
@@ -76,10 +77,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
             }
         };
         restored.raft.promises_lost = self.store.has_lost_promises();
-        let config = self.raft_config(&spec);
+        let raft_config = self.raft_config(&spec);
+        let (replicas, config) = (spec.replicas.into(), self.shared_config(spec.config));
         let seed = self.seeds.u64(..);
         let owner = restored.owner.clone();
-        let partition = Partition::new(spec, config, restored, seed, now);
+        let partition = Partition::new(group, replicas, config, raft_config, restored, seed, now);
         let mut partition = match partition {
             Ok(partition) => partition,
             Err(error) => {
@@ -100,6 +102,14 @@ impl<S: Storage, V: Service> Shard<S, V> {
         if let Some((at, state)) = owner {
             self.effects.restored.push((group, at, state));
         }
+    }
+
+    /// The last one again, if it is equal: a topic's replicas are made and configured in a row.
+    fn shared_config(&mut self, config: GroupConfig) -> Arc<GroupConfig> {
+        if *self.last_config != config {
+            self.last_config = Arc::new(config);
+        }
+        Arc::clone(&self.last_config)
     }
 
     /// One that replicas have already, if there is an equal one.

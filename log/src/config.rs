@@ -37,7 +37,8 @@ pub struct StoreConfig {
     /// others do not use, and gives it back within a tenth of a second: so long there may be more.
     pub tail_cache_bytes: usize,
     /// After how long without a read or a write a group's synced entries leave memory; `None`: only when
-    /// others need the room. After a sixtieth of that it is [idle](crate::Event::Idle).
+    /// others need the room. After a sixtieth of that it is [idle](crate::Event::Idle); among thousands of groups its
+    /// committed entries leave then, unless it was [read in turn](crate::Store::read_in_turn).
     pub tail_cache_idle: Option<Duration>,
     /// From how many bytes on the disk takes a body from where it lies in memory, if it can. Smaller ones
     /// are copied, one behind the other: their ends and the zeros before them would be too much of them.

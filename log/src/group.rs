@@ -105,6 +105,8 @@ pub(crate) struct Group {
     pub(crate) has_directory: bool,
     /// When entries were read last.
     pub(crate) read_at: Option<Duration>,
+    /// Whether it was [read in turn](crate::Store::read_in_turn) since it expired last.
+    pub(crate) has_consumer: bool,
 }
 
 // A node has thousands: what an idle one has no use for belongs into an `OnDemand`.
@@ -182,6 +184,7 @@ impl Group {
             forgotten: false,
             has_directory: false,
             read_at: None,
+            has_consumer: false,
         }
     }
 

@@ -273,6 +273,73 @@ fn what_is_not_synced_does_not_expire() {
     assert_eq!(in_memory, [false, true]);
 }
 
+/// With so many groups from [`GROUP`] on. More than four are many for its cache.
+fn node_with_groups(groups: u64) -> Node {
+    let config = StoreConfig {
+        tail_cache_bytes: 256 << 10,
+        tail_cache_idle: Some(CACHE_IDLE),
+        ..crate::common::config()
+    };
+    let mut node = open_with_pool(&crate::common::pool(), config);
+    (1..groups).for_each(|nth| node.create(GroupId(GROUP.0 + nth)));
+    node
+}
+
+fn write_committed(node: &mut Node, group: GroupId, bytes: usize) {
+    node.append_sized(group, 1, bytes);
+    node.settle();
+    node.store.commit(group, node.last(group).index);
+}
+
+fn consume(node: &mut Node) {
+    node.store
+        .read_in_turn(GROUP, Offset(0), 1, Ticket(0))
+        .unwrap();
+}
+
+/// Whether an entry of [`GROUP`] is in the cache when that has been idle. It is read as for a follower.
+fn outlasts_a_pause(node: &mut Node, index: u64) -> bool {
+    node.now += CACHE_IDLE / 60;
+    node.settle();
+    let read = node.store.read(GROUP, LogIndex(index), 1, Ticket(index));
+    matches!(read.unwrap(), highwater_log::Read::Ready(_))
+}
+
+#[test]
+fn among_many_an_idle_group_without_a_consumer_keeps_only_what_is_not_committed() {
+    for (groups, kept) in [(2, [true, true]), (100, [false, true])] {
+        let mut node = node_with_groups(groups);
+        write_committed(&mut node, GROUP, 1_000);
+        node.append_sized(GROUP, 1, 1_000);
+        node.settle();
+        node.read(GROUP, 1, 1).unwrap();
+        assert_eq!([1, 2].map(|it| outlasts_a_pause(&mut node, it)), kept);
+    }
+}
+
+#[test]
+fn a_consumer_keeps_its_group_in_the_cache_until_that_expires() {
+    let mut node = node_with_groups(100);
+    write_committed(&mut node, GROUP, 1_000);
+    consume(&mut node);
+    assert!(outlasts_a_pause(&mut node, 1));
+    node.now += CACHE_IDLE;
+    node.settle();
+    write_committed(&mut node, GROUP, 1_000);
+    assert!(!outlasts_a_pause(&mut node, 2));
+}
+
+#[test]
+fn what_has_left_the_cache_out_of_turn_pushes_nothing_out() {
+    let mut node = node_with_groups(100);
+    write_committed(&mut node, GROUP, 1_000);
+    consume(&mut node);
+    for nth in 1..30 {
+        write_committed(&mut node, GroupId(GROUP.0 + nth), 30_000);
+        assert!(outlasts_a_pause(&mut node, 1), "after {nth} others");
+    }
+}
+
 #[test]
 fn a_restart_finds_everything() {
     let (disk, mut node) = new_node();

@@ -3,6 +3,7 @@
 //!
 //! That takes two steps. Soon it *shrinks*, and so does its owner: small pieces of the heap never go back to the
 //! system, so they have to be free before the next groups are busy. Much later it *expires*, and leaves the cache.
+//! Among many groups, one that no consumer reads leaves it with the first step: its entries are such pieces, too.
 //! One that is used in between does not shrink again before it would have expired.
 //!
 //! Reads and writes only note their time. A group is looked at when its next step would be due had there been none
@@ -27,6 +28,9 @@ const SHRINK_DIVISOR: u32 = 60;
 /// [last one](crate::group::last_block): so little memory is not worth a read before a write.
 const LAST_BLOCKS_DIVISOR: usize = 16;
 
+/// How many of the tail's writes may be looked through for each group that has left the cache.
+const SWEPT_PER_GROUP: usize = 32;
+
 /// Groups that have been used since they expired last.
 #[derive(Debug)]
 pub(super) struct Expiring {
@@ -34,6 +38,8 @@ pub(super) struct Expiring {
     after: Option<Duration>,
     /// When to look at which.
     looks: BTreeSet<(Duration, GroupId)>,
+    /// How many have left the cache since the last [sweep](Store::sweep_tail).
+    left: usize,
 }
 
 impl Expiring {
@@ -41,6 +47,7 @@ impl Expiring {
         Expiring {
             after,
             looks: BTreeSet::new(),
+            left: 0,
         }
     }
 
@@ -59,7 +66,6 @@ impl Expiring {
 }
 
 impl<S: Storage> Store<S> {
-    /// The [tail](super::tail) goes on counting what has expired, until its turn to leave comes or all has.
     pub(super) fn expire_unused(&mut self) {
         let Some(after) = self.expiring.after else {
             return;
@@ -71,12 +77,21 @@ impl<S: Storage> Store<S> {
             let (_, group) = self.expiring.looks.pop_first().expect("one is due");
             if let Some(next) = self.look_at_use(group, after) {
                 self.expiring.looks.insert((next, group));
-            } else if self.expiring.looks.is_empty() {
-                while let Some(kept) = self.tail.pop() {
-                    self.evict(kept);
-                }
+            }
+            let is_worth_it = self.expiring.left * SWEPT_PER_GROUP > self.tail.writes();
+            if is_worth_it || self.expiring.looks.is_empty() {
+                self.sweep_tail();
             }
         }
+    }
+
+    /// Until this, the [tail](super::tail) counts what has left the cache out of turn.
+    fn sweep_tail(&mut self) {
+        self.expiring.left = 0;
+        self.tail.retain(|kept| {
+            let first = self.groups.get(&kept.group).and_then(|it| it.cache.first());
+            first.is_some_and(|first| first <= kept.through)
+        });
     }
 
     /// Takes the steps that are due, and gives the time of the next.
@@ -91,9 +106,15 @@ impl<S: Storage> Store<S> {
         }
         let expires_at = used_at.saturating_add(after);
         state.is_expiring = self.now < expires_at;
+        let first_cached = state.cache.first();
         if !state.is_expiring {
+            state.has_consumer = false;
             state.cache.evict_through(state.synced);
+        } else if are_many && !state.has_consumer {
+            // What is not committed has yet to be sent to somebody.
+            state.cache.evict_through(state.synced.min(state.commit));
         }
+        self.expiring.left += usize::from(state.cache.first() != first_cached);
         if are_many {
             state.release_last_block();
         }

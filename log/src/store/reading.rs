@@ -156,6 +156,7 @@ impl<S: Storage> Store<S> {
         let from = wanted.from;
         check_range(state, wanted)?;
         state.read_at = Some(self.now);
+        state.has_consumer |= matches!(begin, Begin::InTurn);
         self.expiring.watch(state, self.now);
         if let Some(entries) = state.cache.read(from, wanted.max_bytes) {
             let bytes: usize = entries.iter().map(|entry| entry.body.len()).sum();

@@ -12,7 +12,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_record::{BlockId, Buffer};
+use highwater_record::{BlockId, Buffer, shrink_if_sparse};
 use rustc_hash::FxHashMap;
 
 use super::commons::lock;
@@ -173,6 +173,18 @@ impl Tail {
         kept
     }
 
+    /// How many writes it counts.
+    pub(super) fn writes(&self) -> usize {
+        self.read.kept.len() + self.unread.kept.len()
+    }
+
+    /// Stops counting the writes whose entries have left the cache out of turn.
+    pub(super) fn retain(&mut self, is_cached: impl Fn(&Kept) -> bool) {
+        self.read.retain(&is_cached);
+        self.unread.retain(&is_cached);
+        lock(&self.all)[self.place] = self.held();
+    }
+
     /// Bytes for each store, if all are alike.
     pub(super) fn even_share(&self) -> usize {
         self.bytes_max / self.stores
@@ -206,6 +218,15 @@ impl Row {
             *counted = bytes.max(*counted);
         }
         self.kept.push_back(kept);
+    }
+
+    fn retain(&mut self, is_cached: impl Fn(&Kept) -> bool) {
+        for _ in 0..self.kept.len() {
+            if let Some(kept) = self.pop().filter(&is_cached) {
+                self.push(kept);
+            }
+        }
+        shrink_if_sparse(&mut self.kept);
     }
 
     fn pop(&mut self) -> Option<Kept> {
@@ -322,7 +343,7 @@ mod tests {
                 }
             }
         }
-        tails.map(|it| it.read.kept.len() + it.unread.kept.len())
+        tails.map(|it| it.writes())
     }
 
     #[test]

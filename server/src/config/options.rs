@@ -171,7 +171,8 @@ pub const OPTIONS: &[OptionDoc] = &[
         key: "limits.release_after_s",
         text: "Seconds after which a partition that is neither written nor read leaves the tail \
                cache. Most of its other memory goes after a sixtieth of that; among thousands of \
-               partitions its next write then waits for one read. \
+               partitions its next write then waits for one read, and without a consumer it \
+               leaves the cache that early. \
                Buffers' memory goes back to the system when it has been free for one to two \
                times as long, and costs page faults when it is needed again. 0: the node keeps the \
                most that it ever needed.",

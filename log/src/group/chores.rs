@@ -35,7 +35,7 @@ pub(crate) struct Chores {
 }
 
 impl Chores {
-    /// Whether any can be begun.
+    /// Whether any waits to be begun.
     pub(crate) fn are_due(&self) -> bool {
         !(self.to_close.is_empty()
             && self.hidden.is_empty()

@@ -32,7 +32,7 @@ use crate::storage::FileId;
 use crate::store::tail::Shared;
 use cache::EntryCache;
 use chores::Chores;
-use damage::Damage;
+use damage::KnownDamage;
 use epochs::Epochs;
 use last_block::LastBlock;
 use marks::Marks;
@@ -91,7 +91,7 @@ pub(crate) struct Group {
     pub(crate) position: Option<SyncedPosition>,
     /// When the last write completed.
     pub(crate) idle_since: Duration,
-    pub(crate) damage: OnDemand<Damage>,
+    pub(crate) damage: OnDemand<KnownDamage>,
     /// Counts cuts and bases, so that reads that were under way notice.
     pub(crate) cuts: u64,
     pub(crate) chores: OnDemand<Chores>,

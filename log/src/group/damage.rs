@@ -9,7 +9,7 @@ use crate::ids::{LogIndex, Sequence};
 
 /// What is bad, and how far its repair is. Vacant on a sound disk.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Damage {
+pub(crate) struct KnownDamage {
     /// Entries that are bad or missing, ascending, each first and last.
     pub(crate) holes: Vec<(LogIndex, LogIndex)>,
     /// Files of which something is bad, entries or not.
@@ -22,13 +22,13 @@ pub(crate) struct Damage {
     pub(crate) kept: Vec<Sequence>,
 }
 
-impl Vacant for Damage {
-    fn vacant() -> &'static Damage {
-        static VACANT: LazyLock<Damage> = LazyLock::new(Damage::default);
+impl Vacant for KnownDamage {
+    fn vacant() -> &'static KnownDamage {
+        static VACANT: LazyLock<KnownDamage> = LazyLock::new(KnownDamage::default);
         &VACANT
     }
 
     fn is_vacant(&self) -> bool {
-        self == Damage::vacant()
+        self == KnownDamage::vacant()
     }
 }

@@ -94,8 +94,9 @@ pub struct Store<S> {
     idle: VecDeque<(Duration, GroupId)>,
     /// None is pushed before this.
     idle_push_from: Duration,
-    /// Groups that wait for room, or for memory, and when to try again.
-    waiting: VecDeque<(Duration, GroupId)>,
+    /// Groups that wait for room, or for memory, by the length of that pause; and when to try again. Each once,
+    /// however often it has tried: a timer for each try would set the next one, and none would ever end.
+    waiting: FxHashMap<(GroupId, Duration), Duration>,
     /// What found no room, memory or descriptors, and when to try again: no more than would be
     /// under way otherwise.
     refused: Vec<(Duration, Action)>,
@@ -510,7 +511,7 @@ impl<S: Storage> Store<S> {
             .idle
             .front()
             .map(|&(at, _)| at.max(self.idle_push_from));
-        let waiting = self.waiting.iter().map(|&(at, _)| at).min();
+        let waiting = self.waiting.values().min().copied();
         let refused = self.refused.iter().map(|&(at, _)| at).min();
         let (repair, read) = (self.repair_deadline(), self.read_deadline());
         let (scrub, unlink) = (self.scrub_deadline(), self.unlinks.deadline());

@@ -183,3 +183,41 @@ fn a_file_is_made_and_removed_whatever_its_making_has_waited_for() {
         assert_eq!(files_of_groups(&disk), 0, "after {steps} steps");
     }
 }
+
+/// Each try once set a timer of its own, and each of those the next.
+#[test]
+fn a_write_is_tried_no_more_often_for_all_that_has_come_behind_it() {
+    let mut node = node_on(&MemoryDisk::new());
+    node.append_sized(GROUP, 1, 100);
+    node.idle();
+    begin(&node, no_room());
+    let pass = |node: &mut Node| {
+        node.now += Duration::from_millis(1);
+        node.turn();
+    };
+    for _ in 0..100 {
+        node.append_sized(GROUP, 1, 100);
+        pass(&mut node);
+    }
+    let tries = |node: &Node| node.store.storage().control().counts().write_no_space;
+    let before = tries(&node);
+    (0..5_000).for_each(|_| pass(&mut node));
+    assert_eq!(tries(&node) - before, 10);
+}
+
+#[test]
+fn a_file_for_whose_name_there_is_no_room_gives_its_own_back() {
+    for steps in 0..12 {
+        let disk = MemoryDisk::new();
+        let mut node = node_on(&disk);
+        node.append_sized(GROUP, 1, 100);
+        (0..steps).for_each(|_| node.turn());
+        begin(&node, no_room());
+        (0..5).for_each(|_| node.turn());
+        let left = disk
+            .files()
+            .into_iter()
+            .find(|it| it.starts_with("prepare/"));
+        assert_eq!(left, None, "after {steps} steps");
+    }
+}

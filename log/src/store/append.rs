@@ -233,13 +233,16 @@ impl<S: Storage> Store<S> {
 
     pub(super) fn wait_for(&mut self, group: GroupId, time: Duration) {
         self.dirty.remove(&group);
-        self.waiting.push_back((self.now + time, group));
+        self.waiting.insert((group, time), self.now + time);
     }
 
     pub(super) fn wake_waiting(&mut self) {
+        if self.waiting.is_empty() {
+            return;
+        }
         let now = self.now;
         let dirty = &mut self.dirty;
-        self.waiting.retain(|&(at, group)| {
+        self.waiting.retain(|&(group, _), &mut at| {
             let due = at <= now;
             if due {
                 dirty.insert(group);

@@ -38,6 +38,8 @@ pub(super) enum PrepareStep {
     /// A file of that name was left by an attempt that found no room.
     UnlinkLeftover,
     Rename,
+    /// There was no room for its name: it gives its own back, since the group may never ask again.
+    Discard,
     SyncGroupDir,
     SyncPrepare,
     Open,
@@ -199,7 +201,7 @@ impl<S: Storage> Store<S> {
                 },
                 first: Buffer::aligned_copy(&making.identity.encode(), self.align),
             },
-            PrepareStep::UnlinkLeftover => Op::Unlink { path: made_at },
+            PrepareStep::UnlinkLeftover | PrepareStep::Discard => Op::Unlink { path: made_at },
             PrepareStep::Unprotect => Op::Protect {
                 path: made_at,
                 read_only: false,
@@ -251,6 +253,11 @@ impl<S: Storage> Store<S> {
             (PrepareStep::Create, Err(StorageError::Exists { .. })) => {
                 return self.prepare_step(group, PrepareStep::UnlinkLeftover, &making);
             }
+            (PrepareStep::Rename, Err(StorageError::NoSpace { .. }))
+                if !making.identity.recycled =>
+            {
+                return self.prepare_step(group, PrepareStep::Discard, &making);
+            }
             (
                 PrepareStep::Unprotect | PrepareStep::OpenSpare,
                 Err(StorageError::NotFound { .. }),
@@ -270,6 +277,10 @@ impl<S: Storage> Store<S> {
                 first_step(&making)
             }
             PrepareStep::UnlinkLeftover => PrepareStep::Create,
+            PrepareStep::Discard => {
+                let path = paths::segment(group, making.identity.sequence);
+                return self.prepare_later(group, &StorageError::NoSpace { path });
+            }
             PrepareStep::Create => PrepareStep::Rename,
             PrepareStep::Unprotect => PrepareStep::OpenSpare,
             PrepareStep::OpenSpare => {

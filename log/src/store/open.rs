@@ -124,7 +124,7 @@ impl<S: Storage> Store<S> {
             journal,
             idle: VecDeque::new(),
             idle_push_from: Duration::ZERO,
-            waiting: VecDeque::new(),
+            waiting: FxHashMap::default(),
             refused: Vec::new(),
             actions: FxHashMap::default(),
             shared_syncs: BTreeMap::new(),

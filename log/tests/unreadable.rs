@@ -4,8 +4,11 @@ use std::cell::Cell;
 
 use crate::common::damage::{LAST, written_disk};
 use crate::common::meddling::{Fate, Meddling};
-use crate::common::{GROUP, HALF_BYTES, Recover, config, open_store, open_with, small_files};
-use highwater_log::storage::{MemoryDisk, MemoryStorage, Op};
+use crate::common::{
+    GROUP, HALF_BYTES, Recover, config, open_disk, open_store, open_with, small_files,
+};
+use crate::recycling::retain_little;
+use highwater_log::storage::{Faults, FaultyStorage, MemoryDisk, MemoryStorage, Op};
 use highwater_log::{Damage, Directory, Expected, OpenError, Term, Wal};
 use highwater_record::{Budget, BufferPool};
 
@@ -58,6 +61,29 @@ fn a_file_that_a_reader_cannot_read_does_not_wait_for_the_scrubber() {
     node.settle();
     assert_eq!(node.store.counters().repaired_files, 1);
     assert_eq!(node.serve(GROUP), LAST);
+}
+
+/// The start once went by the file's frames alone, and so without the state in its footer.
+#[test]
+fn a_hole_that_is_not_there_at_the_next_start_costs_no_footer() {
+    let disk = written_disk();
+    let storage = FaultyStorage::new(&disk, Faults::default(), 1);
+    let (mut node, _) = open_with(storage, config()).unwrap();
+    node.commit_and_seal(GROUP);
+    retain_little(&mut node);
+    let snapshot = open_disk(&disk.fork()).1.group(GROUP).snapshot.clone();
+    assert!(snapshot.is_some());
+    node.store.storage().control().set_faults(Faults {
+        read_flip: 1.0,
+        ..Faults::default()
+    });
+    assert!((0..100).any(|_| node.read(GROUP, LAST, 1).is_err()));
+    node.settle();
+    assert_eq!(node.store.quarantined(), 1);
+    drop(node);
+    let (_, recovered) = open_disk(&disk);
+    assert_eq!(recovered.group(GROUP).quarantine, None);
+    assert_eq!(recovered.group(GROUP).snapshot, snapshot);
 }
 
 #[test]

@@ -285,13 +285,12 @@ fn take_holes(group: &mut Group, image: &GroupImage, known: Option<QuarantineRec
     if let Some(holes) = holes.filter(|holes| !holes.reaches_end) {
         group.damage.holes.clone_from(&holes.ranges);
     }
-    let is_unread = |file: &FileImage| file.begin.is_some() && matches!(file.body, Body::Sealed(_));
     if let Some(known) = known.filter(|_| !group.is_quarantined_to_end())
         && let Some(segment) = group.segments.iter().find(|it| it.holds(known.first))
         && image
             .files
             .iter()
-            .any(|it| it.sequence == segment.sequence && is_unread(it))
+            .any(|it| it.sequence == segment.sequence && it.hides_hole)
     {
         group.note_hole(known.first);
     }

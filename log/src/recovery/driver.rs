@@ -46,6 +46,8 @@ pub(crate) struct FileImage {
     /// What the first frame says, if it is good.
     pub(crate) begin: Option<Begin>,
     pub(crate) body: Body,
+    /// Whether it is sealed, and the disk has refused to show the hole that is known in it.
+    pub(crate) hides_hole: bool,
 }
 
 /// Why a file's identity is not good.
@@ -175,6 +177,7 @@ fn read_file<S: Storage>(
         identity,
         begin: None,
         body: Body::Unread,
+        hides_hole: false,
     };
     if let Ok(identity) = &file.identity {
         if let Some(footer) = read_footer(io, open, identity).map_err(version)? {
@@ -319,7 +322,7 @@ fn note_bad_footer(
 /// Reads the frames of sealed files whose footers do not say enough: those that a `cut` reaches
 /// into (only the one that mends a quarantine does), and the one in which a hole is known. Not if
 /// its `begin` is bad too, or the disk refuses a sector: then its footer is all that says what it is,
-/// and its repair finds the hole again.
+/// and its repair finds the hole again. One that turns out whole keeps its footer, too: it was repaired, or only misread.
 fn rescan_sealed<S: Storage>(
     io: &mut Blocking<'_, S>,
     group: GroupId,
@@ -344,9 +347,12 @@ fn rescan_sealed<S: Storage>(
             let open = io.open(&path, false)?;
             let may_pass = !is_cut_into && known.is_some_and(|known| !known.reaches_end);
             match scan_file(io, &open, identity) {
+                // Frames that a cut has hidden may follow.
+                Ok(scan) if may_pass && scan.end.is_some_and(|end| end.before.index >= last) => {}
                 Ok(scan) => files[at].body = Body::Scanned(Box::new(scan)),
                 Err(ScanError::Storage(error @ StorageError::Io { .. })) if may_pass => {
                     tracing::warn!(group = group.0, %error, "a file is still to be repaired");
+                    files[at].hides_hole = true;
                 }
                 Err(error) => return Err(scan_error(&path, error)),
             }

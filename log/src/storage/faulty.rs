@@ -82,6 +82,11 @@ impl FaultyStorage {
         self.session.disk()
     }
 
+    /// The files that are open, each by the path that it had then: to find descriptors that leak.
+    pub fn open_paths(&self) -> impl Iterator<Item = &str> {
+        self.session.open_paths()
+    }
+
     /// See [`FaultControl::set_now`].
     pub fn set_now(&mut self, now: Duration) {
         self.control.set_now(now);

@@ -75,6 +75,10 @@ impl<T> FileTable<T> {
         Some(file)
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.slots.iter().filter_map(|slot| slot.file.as_ref())
+    }
+
     /// Takes all files out.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = T> + '_ {
         self.free.clear();

@@ -3,6 +3,7 @@
 //! Each seed draws how often each step is taken, and leaves some out (Groce et al., "Swarm Testing", 2012): with
 //! the same odds for all, crashes and bases would end most histories before they are long.
 
+mod leaks;
 mod peers;
 mod replica;
 
@@ -11,9 +12,12 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use highwater_log::storage::{Faults, FaultyStorage, Keep, MemoryDisk, SECTOR};
-use highwater_log::{GroupConfig, GroupId, SEGMENT_BYTES_MIN, StoreConfig};
+use highwater_log::{
+    Directory, Expected, GroupConfig, GroupId, OpenError, Recovered, SEGMENT_BYTES_MIN, StoreConfig,
+};
+use highwater_record::{BufferPool, Charge};
 
-use crate::common::{config, format, open_with, seeds};
+use crate::common::{HALF_BYTES, config, format, open_store_with, pool, seeds};
 use replica::{Node, Replica};
 
 const STEPS: usize = 1_000;
@@ -23,17 +27,70 @@ const TURNS_MAX: usize = 10_000;
 
 #[test]
 fn on_a_sound_disk_all_answers_are_right_and_nobody_is_alarmed() {
-    seeds(600).for_each(|seed| run(seed, 0));
+    seeds(600).for_each(|seed| run(seed, 0, Errors::None));
 }
 
 #[test]
 fn one_fault_is_noticed_or_harmless() {
-    seeds(300).for_each(|seed| run(seed, 1));
+    seeds(300).for_each(|seed| run(seed, 1, Errors::None));
 }
 
 #[test]
 fn so_are_several() {
-    seeds(300).for_each(|seed| run(seed, 4));
+    seeds(300).for_each(|seed| run(seed, 4, Errors::None));
+}
+
+#[test]
+fn f20_f21_what_fails_ends_the_store_and_costs_nothing() {
+    seeds(150).for_each(|seed| run(seed, u32::from(seed % 3 == 0), Errors::Changes));
+}
+
+#[test]
+fn f19_reads_that_fail_now_and_then_cost_nothing() {
+    seeds(100).for_each(|seed| run(seed, 0, Errors::Reads));
+}
+
+#[test]
+fn f16_nor_do_those_that_give_a_wrong_bit() {
+    seeds(100).for_each(|seed| run(seed, 0, Errors::Bits));
+}
+
+/// What goes wrong now and then, beside shortages. It leaves no mark on what is durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Errors {
+    None,
+    /// Writes, syncs, and what is done with names.
+    Changes,
+    Reads,
+    /// Reads succeed, with a wrong bit.
+    Bits,
+}
+
+impl Errors {
+    fn draw(self, rng: &mut Rng) -> Faults {
+        let mut sometimes = |rate| if rng.u8(..3) == 0 { rate } else { 0.0 };
+        let mut faults = Faults {
+            stall_rate: sometimes(0.05),
+            no_space: sometimes(0.1),
+            write_no_space: sometimes(0.03),
+            no_resources: sometimes(0.05),
+            stall: Duration::from_millis(200),
+            delay_max: Duration::from_millis(rng.u64(..3) * 10),
+            ..Faults::default()
+        };
+        let mut up_to = |rate: f64| rate / f64::from(1 << rng.u8(..8));
+        match self {
+            Errors::None => {}
+            Errors::Changes => {
+                faults.write_error = up_to(0.025);
+                faults.sync_error = up_to(0.05);
+                faults.entry_error = up_to(0.05);
+            }
+            Errors::Reads => (faults.read_error, faults.map_error) = (up_to(0.2), up_to(0.2)),
+            Errors::Bits => faults.read_flip = up_to(0.2),
+        }
+        faults
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -53,10 +110,14 @@ enum Step {
     Crash,
     Rot,
     Lose,
+    /// Others take nearly all memory, or give it back.
+    Starve,
+    /// The same of the disk.
+    Fill,
 }
 
 /// The least and the most weight of each.
-const ODDS: [(Step, usize, usize); 15] = [
+const ODDS: [(Step, usize, usize); 17] = [
     (Step::Append, 10, 60),
     (Step::Elect, 0, 30),
     (Step::Follow, 10, 80),
@@ -72,12 +133,14 @@ const ODDS: [(Step, usize, usize); 15] = [
     (Step::Crash, 0, 12),
     (Step::Rot, 1, 2),
     (Step::Lose, 0, 1),
+    (Step::Starve, 0, 4),
+    (Step::Fill, 0, 4),
 ];
 
 /// One history, in which up to so many sectors rot or files are lost.
-fn run(seed: u64, rots: u32) {
+fn run(seed: u64, rots: u32, errors: Errors) {
     println!("seed {seed}");
-    let mut world = World::new(seed, rots);
+    let mut world = World::new(seed, rots, errors);
     let mut steps = Vec::new();
     for (step, least, most) in ODDS {
         let most = if world.rng.u8(..4) == 0 { least } else { most };
@@ -87,16 +150,25 @@ fn run(seed: u64, rots: u32) {
     for _ in 0..STEPS {
         let step = *world.rng.choice(&steps).unwrap();
         node = world.step(node, step);
+        node = world.restart_if_failed(node);
     }
     world.faults = Faults::default();
+    world.end_shortages();
+    // What is under way may still fail.
+    node.now += Duration::from_secs(1);
+    world.turn(&mut node);
+    node = world.restart_if_failed(node);
     // Some damage to a file's front or footer only a start gets past.
     let is_healed = world.heal(&mut node);
     assert!(
-        is_healed || node.store.counters().repairs_given_up > 50,
+        is_healed || (rots > 0 && node.store.counters().repairs_given_up > 50),
         "it is stuck"
     );
-    node = world.crash(node);
-    assert!(world.heal(&mut node), "it does not heal");
+    if !is_healed || world.rng.bool() {
+        node = world.crash(node);
+        assert!(world.heal(&mut node), "it does not heal");
+    }
+    world.check_for_leaks(&mut node);
 }
 
 struct World {
@@ -104,6 +176,10 @@ struct World {
     disk: MemoryDisk,
     older: MemoryDisk,
     faults: Faults,
+    pool: BufferPool,
+    /// What others have taken of its budget.
+    others: Option<Charge>,
+    config: StoreConfig,
     files: GroupConfig,
     /// Bodies have up to two to the power of this many bytes: some fit into no file that is made ahead.
     body_bits: u8,
@@ -113,20 +189,11 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, rots_max: u32) -> World {
+    fn new(seed: u64, rots_max: u32, errors: Errors) -> World {
         let mut rng = Rng::with_seed(seed);
         let disk = MemoryDisk::with_alignment(if rng.bool() { 512 } else { 4_096 });
         format(&disk);
-        let mut sometimes = |rate| if rng.u8(..3) == 0 { rate } else { 0.0 };
-        let faults = Faults {
-            stall_rate: sometimes(0.05),
-            no_space: sometimes(0.1),
-            write_no_space: sometimes(0.03),
-            no_resources: sometimes(0.05),
-            stall: Duration::from_millis(200),
-            delay_max: Duration::from_millis(rng.u64(..3) * 10),
-            ..Faults::default()
-        };
+        let faults = errors.draw(&mut rng);
         let files = GroupConfig {
             segment_bytes: SEGMENT_BYTES_MIN << rng.u8(..3),
             segment_age: Duration::from_millis(100 << rng.u8(..14)),
@@ -135,6 +202,9 @@ impl World {
             body_bits: rng.u8(10..=17),
             replicas: [1, 2].map(|it| Replica::new(GroupId(it))),
             older: disk.fork(),
+            pool: pool(),
+            others: None,
+            config: config(),
             rng,
             disk,
             faults,
@@ -147,7 +217,7 @@ impl World {
     fn start(&mut self) -> Node {
         self.older = self.disk.fork();
         let rng = &mut self.rng;
-        let config = StoreConfig {
+        self.config = StoreConfig {
             seed: rng.u64(..),
             tail_cache_bytes: 1 << rng.u8(10..20),
             tail_cache_idle: Some(Duration::from_millis(rng.u64(..2_000))),
@@ -158,11 +228,22 @@ impl World {
             recycle_bytes: rng.u64(..3) * 300_000,
             shrink_bytes: 16 << rng.u8(10..14),
             scrub_bytes_per_second: rng.u64(..2) << 20,
-            scrub_interval: Duration::from_secs(10),
+            scrub_interval: Duration::from_secs(30),
             ..config()
         };
-        let storage = FaultyStorage::new(&self.disk, Faults::default(), rng.u64(..));
-        let (mut node, recovered) = open_with(storage, config).unwrap();
+        // A start meets them too. Not wrong bits: one in the last write passes for a torn tail, as rot there does.
+        let faults = Faults {
+            delay_max: Duration::ZERO,
+            stall_rate: 0.0,
+            read_flip: 0.0,
+            ..self.faults
+        };
+        let (mut node, recovered) = self.open(faults).unwrap_or_else(|error| {
+            assert!(matches!(error, OpenError::Storage(_)), "{error}");
+            self.end_life();
+            self.end_shortages();
+            self.open(Faults::default()).unwrap()
+        });
         for replica in &mut self.replicas {
             let group = replica.group;
             let alarm = recovered.alarms.iter().find(|it| it.group == Some(group));
@@ -180,6 +261,13 @@ impl World {
             }
         }
         node
+    }
+
+    fn open(&mut self, faults: Faults) -> Result<(Node, Recovered), OpenError> {
+        let mut storage = FaultyStorage::new(&self.disk, faults, self.rng.u64(..));
+        let directory = Directory::open(&mut storage, &Expected::default(), 1, HALF_BYTES)?;
+        let (pool, config) = (self.pool.clone(), self.config.clone());
+        open_store_with(storage, pool, config, &directory, &directory.groups())
     }
 
     fn step(&mut self, mut node: Node, step: Step) -> Node {
@@ -205,13 +293,21 @@ impl World {
             Step::Retain => replica.retain(&mut node, (1 << rng.u8(..7)) - 1),
             Step::Read => replica.read(&mut node, rng),
             Step::Finish => _ = node.store.finish_files(replica.group),
-            Step::Remove => {
-                node.store.drop_group(replica.group).unwrap();
-                *replica = Replica::new(GroupId(replica.group.0 + 2));
-                node.create_with(replica.group, self.files);
-            }
+            Step::Remove => self.replace(&mut node, which),
             Step::Wait => node.now += Duration::from_millis(1 << rng.u8(..14)),
             Step::Turn => (0..1 << rng.u8(..4)).for_each(|_| self.turn(&mut node)),
+            Step::Starve => {
+                let budget = self.pool.budget();
+                let bytes = (budget.limit() - budget.used()).saturating_sub(1 << rng.u8(10..20));
+                self.others = self.others.is_none().then(|| budget.charge(bytes).unwrap());
+            }
+            Step::Fill => {
+                self.disk.set_capacity(u64::MAX);
+                if rng.bool() {
+                    let used = u64::MAX - self.disk.available();
+                    self.disk.set_capacity(used + (1 << rng.u8(10..20)));
+                }
+            }
             Step::Crash => return self.crash(node),
             Step::Rot => {
                 if let Some(path) = self.victim(&mut node, which, 0) {
@@ -231,6 +327,14 @@ impl World {
         node
     }
 
+    /// Removes a group, and makes another.
+    fn replace(&mut self, node: &mut Node, which: usize) {
+        let replica = &mut self.replicas[which];
+        node.store.drop_group(replica.group).unwrap();
+        *replica = Replica::new(GroupId(replica.group.0 + 2));
+        node.create_with(replica.group, self.files);
+    }
+
     fn turn(&mut self, node: &mut Node) {
         let control = node.store.storage().control().clone();
         control.set_faults(self.faults.clone());
@@ -240,7 +344,15 @@ impl World {
             .clamp(node.now, node.now + Duration::from_millis(100));
         control.set_now(node.now);
         node.turn();
-        assert!(!node.failed, "the store has failed: {:?}", node.events);
+        let counts = control.counts();
+        for replica in &mut self.replicas {
+            replica.is_misread |=
+                counts.read_errors + counts.map_errors + counts.read_flips + counts.entry_errors
+                    > 0;
+        }
+        if node.store.has_failed() {
+            return;
+        }
         for event in std::mem::take(&mut node.events) {
             for replica in &mut self.replicas {
                 replica.handle(node, &event);
@@ -251,18 +363,41 @@ impl World {
 
     fn crash(&mut self, node: Node) -> Node {
         drop(node);
+        self.end_life();
+        self.start()
+    }
+
+    fn restart_if_failed(&mut self, node: Node) -> Node {
+        if !node.store.has_failed() {
+            return node;
+        }
+        let counts = node.store.storage().control().counts();
+        let errors = counts.write_errors + counts.sync_errors + counts.entry_errors;
+        assert!(errors > 0, "the store has failed: {:?}", node.events);
+        self.crash(node)
+    }
+
+    fn end_shortages(&mut self) {
+        self.others = None;
+        self.disk.set_capacity(u64::MAX);
+    }
+
+    fn end_life(&mut self) {
         match self.rng.u8(..3) {
             0 => self.disk.kill(|_| Keep::Everything),
             _ => self.disk.power_cut_by_chance(&mut self.rng),
         }
-        self.start()
     }
 
     /// A file to be damaged, but for so many of the lowest. First the journal is to vouch for all entries: rot in
     /// others may pass for a torn tail.
     fn victim(&mut self, node: &mut Node, which: usize, spared: usize) -> Option<String> {
         let left = self.rots_left.checked_sub(1)?;
+        self.end_shortages();
         for turn in 0.. {
+            if node.store.has_failed() {
+                return None;
+            }
             if node.store.push_positions() && self.replicas[which].is_persisted() {
                 break;
             }

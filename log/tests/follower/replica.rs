@@ -25,6 +25,8 @@ pub(super) struct Replica {
     log_start: Offset,
     /// How often its files were damaged.
     pub(super) rots: u32,
+    /// Whether a read may have failed, or given what is not on the disk.
+    pub(super) is_misread: bool,
     life: Life,
 }
 
@@ -54,6 +56,7 @@ impl Replica {
             ends: [Default::default()].into(),
             log_start: Offset::ZERO,
             rots: 0,
+            is_misread: false,
             life: Life::default(),
         }
     }
@@ -195,7 +198,7 @@ impl Replica {
                 let _ = node.store.supply(group, wanted.unwrap_or_default());
             }
             Event::Alarm(ref alarm) if alarm.group == Some(self.group) => {
-                assert!(self.rots > 0, "{alarm}");
+                assert!(self.rots > 0 || self.is_misread, "{alarm}");
             }
             _ => {}
         }
@@ -379,7 +382,9 @@ impl Replica {
 
     fn check_refusal(&self, error: &ReadError) {
         let is_possible = match error {
-            ReadError::Quarantined { .. } | ReadError::Damaged { .. } => self.rots > 0,
+            ReadError::Quarantined { .. } | ReadError::Damaged { .. } => {
+                self.rots > 0 || self.is_misread
+            }
             ReadError::Cut | ReadError::Busy { .. } => true,
             _ => false,
         };

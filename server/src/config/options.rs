@@ -64,7 +64,7 @@ pub const OPTIONS: &[OptionDoc] = &[
         text: "Bytes of log files that retention has let go of which are kept, all shards \
                together, to become new ones: writing into them is cheaper than into new blocks. \
                Given up while the disk is nearly full, and at each start. A hard link to a \
-               node's file does not keep its bytes then. 0: none are kept.",
+               node's file does not keep its bytes then. Footers are not counted. 0: none are kept.",
     },
     OptionDoc {
         key: "node.scrub_bytes_per_second",

@@ -101,6 +101,10 @@ impl Session {
         }
     }
 
+    pub(in crate::storage) fn open_paths(&self) -> impl Iterator<Item = &str> {
+        self.files.iter().map(|open| open.path.as_str())
+    }
+
     /// Where a write would go, if it is one that would be accepted.
     pub(in crate::storage) fn place_of_write(&self, op: &Op) -> Option<Place> {
         let Op::Write { file, offset, data } = op else {

@@ -66,6 +66,9 @@ impl Partition {
 
     /// Proposes what is queued, as far as there is room.
     pub(super) fn admit_queued<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        if self.pending.queued.is_empty() {
+            return;
+        }
         while let Some(mut queued) = self.pending.queued.pop_front() {
             let bytes = queued.what.bytes();
             match self.admit(env, &mut queued) {

@@ -29,7 +29,7 @@ mod succession;
 mod waiting;
 mod watches;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -331,9 +331,9 @@ impl Partition {
     /// Does all that has become possible: once a turn, after its inputs.
     pub(crate) fn step<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         self.apply_outputs(env);
-        // Its memory, too: there are thousands of replicas, and few have anything at a time.
-        self.pending.arriving = VecDeque::new();
-        self.pending.bases.clear();
+        if let Some(pending) = self.pending.if_present() {
+            pending.forget_arrivals();
+        }
         self.note_backlog(env);
         self.release_held(env);
         self.admit_queued(env);
@@ -346,7 +346,9 @@ impl Partition {
         self.name_awaited(env.effects);
         self.tell_awaited(env.effects);
         // What consensus wanted of them it has sent by now.
-        self.pending.chunks.clear();
+        if !self.pending.chunks.is_empty() {
+            self.pending.chunks.clear();
+        }
         if self.is_frozen() {
             env.windows.forget(self.group);
             self.end(env);

@@ -152,7 +152,7 @@ impl Partition {
 
     /// Once there is a leader, what waited for one is asked again.
     pub(super) fn release_held<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        if self.was_never_led() {
+        if self.pending.waiting.held.is_empty() || self.was_never_led() {
             return;
         }
         for (origin, op, _) in std::mem::take(&mut self.pending.waiting.held) {

@@ -41,6 +41,15 @@ impl Pending {
         self.senders.retain(|(to, _), _| *to != peer);
     }
 
+    /// Consensus has taken what it wanted of them. Their memory goes, too: there are thousands of replicas, and few
+    /// have anything at a time.
+    pub(super) fn forget_arrivals(&mut self) {
+        self.arriving = VecDeque::new();
+        if !self.bases.is_empty() {
+            self.bases.clear();
+        }
+    }
+
     /// Keeps no room for more.
     pub(super) fn shrink(&mut self) {
         self.waiting.shrink();

@@ -529,11 +529,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
 
     fn note_stepped(&mut self, now: Now, group: GroupId) {
         let mut due = None;
-        let mut is_led = false;
+        let (mut is_led, mut led_in) = (false, None);
         if let Some(partition) = self.partitions.get_mut(&group) {
             self.kept.review(partition);
             due = partition.next_timeout(false, &self.lateness);
-            is_led = partition.is_leader();
+            (is_led, led_in) = (partition.is_leader(), partition.leads_in());
             if let Some(urgency) = partition.urgency() {
                 self.line_up(LineId::Started, group, urgency);
             }
@@ -543,7 +543,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             false => self.led.remove(&group),
         };
         if is_led || was_led {
-            self.links.watch(group);
+            self.links.watch(group, led_in);
         }
         if was_led && !is_led {
             self.windows.forget(group);

@@ -13,6 +13,9 @@
 //!   at before the next beat leaves: its row is sent again. If it is not led any more, or in another
 //!   term, the whole part is given up, so that nobody goes on to hear a leader that is none. A large
 //!   part has some beats' respite if a later term has begun: to the follower those are late beats of the old one.
+//! - Its earlier row goes on being repeated, which to the follower is a late beat. Once that has confirmed a new one
+//!   that could stand, both say no more than that the leader is alive: so the earlier one stands for it, and a write
+//!   changes no part. Among many such groups a new row may [wait](super::standing::Standing::due) for a few beats.
 //! - The follower looks at a group too whenever it is stepped, and at those that wait for their step
 //!   before it answers. Those whose row would do more than to tell that the leader is alive are
 //!   given the row whenever it is repeated, as if it had come, and what they have to say against it
@@ -44,20 +47,25 @@ use crate::service::Service;
 /// How many rows a frame of beats has at most; a shard that leads more sends several.
 const ROWS_MAX: usize = 16_384;
 
+/// The groups whose rows go with a beat, by [how](Sending).
+#[derive(Debug, Default)]
+struct DueRows {
+    plain: Vec<GroupId>,
+    to_renew: Vec<GroupId>,
+    to_keep: Vec<GroupId>,
+}
+
 /// The leader's side.
 impl<S: Storage, V: Service> Shard<S, V> {
     /// Sends beats to the peers whose time has come.
     pub(super) fn send_beats(&mut self, now: Now) {
         while let Some(to) = self.links.take_due(now.monotonic) {
             self.give_up_what_is_over(to);
-            let (plain, mut to_keep) = self.rows_to_send(to);
-            self.merge_parts(to, &mut to_keep);
-            for groups in plain.chunks(ROWS_MAX) {
-                self.send_rows(to, groups, RoundKind::Plain);
-            }
-            for groups in to_keep.chunks(ROWS_MAX) {
-                self.send_rows(to, groups, RoundKind::Kept);
-            }
+            let mut due = self.rows_to_send(to);
+            self.merge_parts(to, &mut due.to_keep);
+            self.send_rows(to, &due.plain, RoundKind::Plain);
+            self.send_rows(to, &due.to_renew, RoundKind::Renewal);
+            self.send_rows(to, &due.to_keep, RoundKind::Kept);
             self.repeat_parts(to);
             if let Some(reach) = self.links.pulse(to) {
                 self.tell_reach(now, to, reach);
@@ -72,18 +80,14 @@ impl<S: Storage, V: Service> Shard<S, V> {
             return;
         }
         for (to, _) in self.links.peers() {
-            for groups in groups.chunks(ROWS_MAX) {
-                self.send_rows(to, groups, RoundKind::ForReads);
-            }
+            self.send_rows(to, groups, RoundKind::ForReads);
         }
     }
 
     /// Sends beats to the followers at which somebody waits for what has been committed.
     pub(super) fn tell_commits(&mut self) {
         while let Some((to, groups)) = self.effects.commits.pop_first() {
-            for groups in groups.chunks(ROWS_MAX) {
-                self.send_rows(to, groups, RoundKind::ForReads);
-            }
+            self.send_rows(to, &groups, RoundKind::ForReads);
         }
     }
 
@@ -91,11 +95,11 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let Some(standing) = self.links.standing(to) else {
             return;
         };
-        let (over, watched) = (standing.begin_beat(), standing.watched());
+        let (over, due) = (standing.begin_beat(), standing.due());
         for part in over {
             self.give_up(to, part);
         }
-        for group in watched {
+        for group in due {
             let partition = self.partitions.get(&group);
             let is_led = partition.is_some_and(|it| it.leads_in().is_some());
             let term = partition.map_or(Term::ZERO, |it| it.term());
@@ -107,25 +111,25 @@ impl<S: Storage, V: Service> Shard<S, V> {
         }
     }
 
-    /// The groups whose rows do not stand: those whose rows go as ever, and those to be kept.
-    fn rows_to_send(&mut self, to: NodeId) -> (Vec<GroupId>, Vec<GroupId>) {
-        let (mut plain, mut to_keep) = (Vec::new(), Vec::new());
+    fn rows_to_send(&mut self, to: NodeId) -> DueRows {
+        let mut due = DueRows::default();
         let Some(standing) = self.links.standing(to) else {
-            return (plain, to_keep);
+            return due;
         };
-        for group in standing.watched() {
+        for group in standing.due() {
             match self.partitions.get(&group) {
                 Some(it) if it.leads_in().is_some() && it.is_on(to) => {
                     match standing.look(group, it.standing_row(to)) {
                         Sending::Stands => {}
-                        Sending::ToKeep => to_keep.push(group),
-                        Sending::Plain => plain.push(group),
+                        Sending::Plain => due.plain.push(group),
+                        Sending::ToRenew => due.to_renew.push(group),
+                        Sending::ToKeep => due.to_keep.push(group),
                     }
                 }
                 _ => standing.unwatch(group),
             }
         }
-        (plain, to_keep)
+        due
     }
 
     /// Small parts go into the one that is about to be.
@@ -157,6 +161,12 @@ impl<S: Storage, V: Service> Shard<S, V> {
     }
 
     fn send_rows(&mut self, to: NodeId, groups: &[GroupId], kind: RoundKind) {
+        for groups in groups.chunks(ROWS_MAX) {
+            self.send_round(to, groups, kind);
+        }
+    }
+
+    fn send_round(&mut self, to: NodeId, groups: &[GroupId], kind: RoundKind) {
         let Some(session) = self.links.session(to) else {
             return;
         };
@@ -172,7 +182,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             return;
         }
         self.counters.beat_rows_sent += crate::counters::count(rows.len());
-        self.links.note_round(to, round, &rows, kind);
+        self.links.note_round(to, round, rows.clone(), kind);
         let beats = Section::Beats(Beats {
             round,
             rows,
@@ -207,45 +217,36 @@ impl<S: Storage, V: Service> Shard<S, V> {
         session: Session,
         answers: &BeatAnswers,
     ) {
-        let Some(groups) = self.links.round(from, answers.round) else {
+        let part = PartId {
+            round: answers.round,
+            shard: from_shard,
+        };
+        let Some((kind, mut rows)) = self.links.take_answered(from, part, &answers.answered) else {
             return;
         };
         let exceptions: BTreeMap<u32, BeatException> = answers.exceptions.iter().copied().collect();
-        let mut confirmed = Vec::new();
-        let mut answered = 0;
-        for &(first, count) in &answers.answered {
-            let end = first.saturating_add(count);
-            // However the runs overlap, a row is answered once.
-            for place in first.max(answered)..end {
-                let Some(&group) = usize::try_from(place).ok().and_then(|at| groups.get(at)) else {
-                    break;
-                };
-                let exception = exceptions.get(&place).copied();
-                if exception.is_none() {
-                    confirmed.push((place, group));
-                }
-                let Some(partition) = self.partitions.get_mut(&group) else {
-                    continue;
-                };
-                partition.handle_beat_ack(now, from, session, answers.round, exception);
-                if partition.has_output() {
-                    self.dirty.insert(group);
-                }
+        for (place, group, _) in &rows {
+            let Some(partition) = self.partitions.get_mut(group) else {
+                continue;
+            };
+            let exception = exceptions.get(place).copied();
+            partition.handle_beat_ack(now, from, session, answers.round, exception);
+            if partition.has_output() {
+                self.dirty.insert(*group);
             }
-            answered = answered.max(end);
         }
-        let shard = from_shard;
-        let round = answers.round;
-        self.let_stand(now, from, PartId { round, shard }, &confirmed);
-    }
-
-    /// What a shard has confirmed of a round that it was to keep stands from now on.
-    fn let_stand(&mut self, now: Now, from: NodeId, part: PartId, confirmed: &[(u32, GroupId)]) {
-        let Some(rows) = self.links.take_kept_rows(from, part, confirmed) else {
+        rows.retain(|(place, ..)| !exceptions.contains_key(place));
+        let Some(standing) = self.links.standing(from).filter(|_| !rows.is_empty()) else {
             return;
         };
-        if let Some(standing) = self.links.standing(from) {
-            standing.stand(now.monotonic, part, &rows);
+        match kind {
+            RoundKind::Kept => standing.stand(now.monotonic, part, &rows),
+            RoundKind::Renewal => {
+                for (_, group, row) in rows {
+                    standing.renew(group, row);
+                }
+            }
+            RoundKind::Plain | RoundKind::ForReads => {}
         }
     }
 

@@ -142,7 +142,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let was_recovered = self.recovered.remove(&group).is_some();
         self.timeouts.set(group, None);
         self.dirty.remove(&group);
-        self.links.watch(group);
+        self.links.watch(group, None);
         let partition = self.partitions.get_mut(&group);
         if let Some(place) = partition.and_then(|it| it.set_kept_place(None)) {
             let stands = false;

@@ -50,6 +50,8 @@ pub(super) enum RoundKind {
     Plain,
     /// It is time, and the peer is to keep the rows.
     Kept,
+    /// It is time, and the peer keeps earlier rows that are to stand for these.
+    Renewal,
     /// Reads wait: here for its answer, or at the peer for the commit that it tells.
     ForReads,
 }
@@ -58,12 +60,15 @@ pub(super) enum RoundKind {
 #[derive(Debug)]
 struct Round {
     number: BeatRound,
-    groups: Vec<GroupId>,
-    /// Their rows, if the peer is to keep them.
-    kept: Vec<BeatRow>,
-    /// The shards of the peer that have answered those.
-    kept_by: BTreeSet<u16>,
+    kind: RoundKind,
+    rows: Vec<(GroupId, BeatRow)>,
+    /// The shards of the peer that have answered, and how many rows are of others.
+    answered_by: BTreeSet<u16>,
+    unanswered: usize,
 }
+
+/// A row of a round: its place there, its group, and what it said.
+pub(super) type PlacedRow = (u32, GroupId, BeatRow);
 
 /// What goes out by one lane.
 #[derive(Debug, Default)]
@@ -253,10 +258,10 @@ impl Links {
         link.is_some_and(|link| link.standing.stands(group, term))
     }
 
-    /// The group's row may have changed, for all peers.
-    pub(super) fn watch(&mut self, group: GroupId) {
+    /// [`Standing::watch`], for all peers.
+    pub(super) fn watch(&mut self, group: GroupId, led_in: Option<Term>) {
         for link in self.by_node.values_mut() {
-            link.standing.watch(group);
+            link.standing.watch(group, led_in);
         }
     }
 
@@ -265,7 +270,7 @@ impl Links {
         &mut self,
         to: NodeId,
         round: BeatRound,
-        rows: &[(GroupId, BeatRow)],
+        rows: Vec<(GroupId, BeatRow)>,
         kind: RoundKind,
     ) {
         let Some(link) = self.by_node.get_mut(&to) else {
@@ -273,49 +278,62 @@ impl Links {
         };
         let (rounds, max) = match kind {
             RoundKind::ForReads => (&mut link.rounds_for_reads, ROUNDS_FOR_READS_MAX),
-            RoundKind::Plain | RoundKind::Kept => (&mut link.rounds, ROUNDS_MAX),
+            RoundKind::Plain | RoundKind::Kept | RoundKind::Renewal => {
+                (&mut link.rounds, ROUNDS_MAX)
+            }
         };
         if rounds.len() == max {
             rounds.pop_front();
         }
-        let kept = rows.iter().filter(|_| kind == RoundKind::Kept);
         rounds.push_back(Round {
             number: round,
-            groups: rows.iter().map(|(group, _)| *group).collect(),
-            kept: kept.map(|(_, row)| *row).collect(),
-            kept_by: BTreeSet::new(),
+            kind,
+            answered_by: BTreeSet::new(),
+            unanswered: rows.len(),
+            rows,
         });
     }
 
-    /// The rows that a shard of `node` was to keep and has confirmed, with their places; once, and
-    /// only of a round whose rows were to be kept.
-    pub(super) fn take_kept_rows(
+    /// The rows that a shard of `node` has answered, by runs of places; once, and if the round is still remembered. It
+    /// is forgotten when all are answered: idle groups send no further ones that would push it out.
+    pub(super) fn take_answered(
         &mut self,
         node: NodeId,
         part: PartId,
-        confirmed: &[(u32, GroupId)],
-    ) -> Option<Vec<(u32, GroupId, BeatRow)>> {
+        runs: &[(u32, u32)],
+    ) -> Option<(RoundKind, Vec<PlacedRow>)> {
         let link = self.by_node.get_mut(&node)?;
-        let mut rounds = link.rounds.iter_mut();
-        let round = rounds.find(|round| round.number == part.round)?;
-        if round.kept.is_empty() || confirmed.is_empty() || !round.kept_by.insert(part.shard) {
+        let mut lists = [&mut link.rounds, &mut link.rounds_for_reads].into_iter();
+        let (at, rounds) = lists.find_map(|rounds| {
+            let at = rounds.binary_search_by_key(&part.round, |known| known.number);
+            Some((at.ok()?, rounds))
+        })?;
+        let round = &mut rounds[at];
+        if !round.answered_by.insert(part.shard) {
             return None;
         }
-        let rows = confirmed.iter().filter_map(|&(place, group)| {
-            let at = usize::try_from(place).ok()?;
-            Some((place, group, *round.kept.get(at)?))
-        });
-        Some(rows.collect())
+        let (kind, rows) = (round.kind, round.rows_at(runs));
+        round.unanswered = round.unanswered.saturating_sub(rows.len());
+        if round.unanswered == 0 {
+            rounds.remove(at);
+        }
+        Some((kind, rows))
     }
+}
 
-    /// The groups whose rows are in `round`, if it is still remembered.
-    pub(super) fn round(&self, node: NodeId, round: BeatRound) -> Option<&[GroupId]> {
-        let link = self.by_node.get(&node)?;
-        let mut lists = [&link.rounds, &link.rounds_for_reads].into_iter();
-        lists.find_map(|rounds| {
-            let at = rounds.binary_search_by_key(&round, |known| known.number);
-            Some(rounds.get(at.ok()?)?.groups.as_slice())
-        })
+impl Round {
+    /// However the runs overlap, each row once.
+    fn rows_at(&self, runs: &[(u32, u32)]) -> Vec<PlacedRow> {
+        let (mut rows, mut next) = (Vec::new(), 0);
+        for &(first, count) in runs {
+            let end = first.saturating_add(count);
+            rows.extend((first.max(next)..end).map_while(|place| {
+                let &(group, row) = self.rows.get(usize::try_from(place).ok()?)?;
+                Some((place, group, row))
+            }));
+            next = next.max(end);
+        }
+        rows
     }
 }
 
@@ -362,25 +380,43 @@ mod tests {
         }
     }
 
-    #[test]
-    fn however_many_rounds_leave_for_reads_the_regular_ones_are_remembered() {
-        let (mut links, peer) = linked();
+    fn send(links: &mut Links, groups: &[u64], kind: RoundKind) -> BeatRound {
         let row = BeatRow {
             term: Term::ZERO,
             last: LogIndex::ZERO,
             commit: LogIndex::ZERO,
         };
-        let mut send = |group, kind| {
-            let round = links.new_round();
-            links.note_round(peer, round, &[(GroupId(group), row)], kind);
-            round
-        };
-        let regular = send(1, RoundKind::Plain);
-        let reads = (0..1_000).map(|_| send(2, RoundKind::ForReads));
+        let rows = groups.iter().map(|&group| (GroupId(group), row));
+        let round = links.new_round();
+        links.note_round(NodeId(2), round, rows.collect(), kind);
+        round
+    }
+
+    fn answer(links: &mut Links, round: BeatRound, shard: u16, runs: &[(u32, u32)]) -> Vec<u64> {
+        let answered = links.take_answered(NodeId(2), PartId { round, shard }, runs);
+        let rows = answered.into_iter().flat_map(|(_, rows)| rows);
+        rows.map(|(_, group, _)| group.0).collect()
+    }
+
+    #[test]
+    fn however_many_rounds_leave_for_reads_the_regular_ones_are_remembered() {
+        let (mut links, peer) = linked();
+        let regular = send(&mut links, &[1], RoundKind::Plain);
+        let reads = (0..1_000).map(|_| send(&mut links, &[2], RoundKind::ForReads));
         let last = reads.last().unwrap();
-        assert_eq!(links.round(peer, regular), Some([GroupId(1)].as_slice()));
-        assert_eq!(links.round(peer, last), Some([GroupId(2)].as_slice()));
         let remembered = &links.by_node[&peer].rounds_for_reads;
         assert_eq!(remembered.len(), ROUNDS_FOR_READS_MAX);
+        assert_eq!(answer(&mut links, regular, 0, &[(0, 1)]), [1]);
+        assert_eq!(answer(&mut links, last, 0, &[(0, 1)]), [2]);
+    }
+
+    #[test]
+    fn a_round_is_forgotten_when_all_shards_have_answered_each_once() {
+        let (mut links, peer) = linked();
+        let round = send(&mut links, &[1, 2, 3], RoundKind::Kept);
+        assert_eq!(answer(&mut links, round, 0, &[(0, 2), (1, 1)]), [1, 2]);
+        assert!(answer(&mut links, round, 0, &[(0, 2)]).is_empty());
+        assert_eq!(answer(&mut links, round, 1, &[(2, u32::MAX)]), [3]);
+        assert!(links.by_node[&peer].rounds.is_empty());
     }
 }

@@ -12,8 +12,14 @@ use crate::counters::count;
 use crate::ops::GroupId;
 
 /// For how many beats a row must have said the same before the peer is to keep it, and how often
-/// such rows are gathered for it. What is written to every second is spared the way to and fro.
+/// such rows are gathered for it.
 const SETTLED_BEATS: u64 = 4;
+
+/// While more rows than this are watched, they [take turns](Standing::due).
+const ROWS_PER_BEAT: usize = 512;
+
+/// Each goes with one of so many beats at least: a commit is told by it, and a lost append found.
+const TURNS_MAX: usize = 4;
 
 /// After how many beats without an answer a part is given up, and its rows are sent again. The
 /// peer has let go of it by then, and whoever hangs there is to be found out row by row.
@@ -50,15 +56,31 @@ struct Part {
 #[derive(Debug, Clone, Copy)]
 struct Stood {
     part: PartId,
+    /// That row, or a [later one](Standing::renew) of its term.
     row: BeatRow,
 }
 
-/// A row that goes with every beat, since the peer does not keep it as it is.
+/// A row that goes with beats, since the peer does not keep it as it is.
 #[derive(Debug, Clone, Copy)]
 struct Watched {
     row: Option<BeatRow>,
     /// The beat since which it has said that.
     since: u64,
+    /// The last beat that did not leave it out.
+    looked_at: u64,
+    /// The term that its group was led in at its last step, if that is known.
+    led_in: Option<Term>,
+}
+
+impl Watched {
+    const fn new(row: Option<BeatRow>, since: u64) -> Watched {
+        Watched {
+            row,
+            since,
+            looked_at: since,
+            led_in: None,
+        }
+    }
 }
 
 /// How a row is to be sent.
@@ -68,6 +90,8 @@ pub(super) enum Sending {
     Stands,
     /// For the peer to keep.
     ToKeep,
+    /// Until the peer has confirmed it: that keeps an earlier one of its term.
+    ToRenew,
     /// As ever.
     Plain,
 }
@@ -101,11 +125,10 @@ pub(super) struct GivenUp {
 }
 
 impl Standing {
-    /// The group's row may have changed.
-    pub(super) fn watch(&mut self, group: GroupId) {
-        let since = self.beats;
-        let watched = Watched { row: None, since };
-        self.watched.entry(group).or_insert(watched);
+    /// The group's row may have changed. `led_in`: its term, if it is known to be led.
+    pub(super) fn watch(&mut self, group: GroupId, led_in: Option<Term>) {
+        let watched = Watched::new(None, self.beats);
+        self.watched.entry(group).or_insert(watched).led_in = led_in;
     }
 
     /// There is no row of this group for this peer.
@@ -113,9 +136,19 @@ impl Standing {
         self.watched.remove(&group);
     }
 
-    /// The groups whose rows may not stand.
-    pub(super) fn watched(&self) -> Vec<GroupId> {
-        self.watched.keys().copied().collect()
+    /// The groups to be looked at for this beat, of those whose rows may not stand.
+    ///
+    /// The further a shard is behind, the more groups have something on its way, and all their rows with every beat
+    /// would keep it behind. So among many, those take turns whose leader is heard by an earlier row.
+    pub(super) fn due(&self) -> Vec<GroupId> {
+        let turns = count(self.watched.len().div_ceil(ROWS_PER_BEAT).min(TURNS_MAX));
+        let waits = |group, it: &Watched| {
+            self.beats < it.looked_at + turns
+                && it.led_in.is_some_and(|term| self.stands(group, term))
+        };
+        let watched = self.watched.iter();
+        let due = watched.filter(|&(&group, it)| !waits(group, it));
+        due.map(|(&group, _)| group).collect()
     }
 
     /// A beat begins: the parts that need not be repeated any more, since nobody has answered them
@@ -156,11 +189,14 @@ impl Standing {
             self.watched.remove(&group);
             return Sending::Stands;
         }
-        let since = self.beats;
         let watched = self.watched.entry(group);
-        let watched = watched.or_insert(Watched { row: None, since });
+        let watched = watched.or_insert(Watched::new(row, self.beats));
         if watched.row != row {
-            *watched = Watched { row, since };
+            (watched.row, watched.since) = (row, self.beats);
+        }
+        watched.looked_at = self.beats;
+        if row.is_some_and(|row| stood.is_some_and(|stood| stood.term == row.term)) {
+            return Sending::ToRenew;
         }
         let is_settled = row.is_some() && self.beats >= watched.since + SETTLED_BEATS;
         match is_settled && self.knows_repeats && self.beats.is_multiple_of(SETTLED_BEATS) {
@@ -200,7 +236,7 @@ impl Standing {
                 let since = self.beats.saturating_sub(SETTLED_BEATS);
                 self.watched.entry(group).or_insert_with(|| {
                     unsent.push(group);
-                    Watched { row, since }
+                    Watched::new(row, since)
                 });
             }
         }
@@ -225,7 +261,7 @@ impl Standing {
             self.leave(group);
             self.stood.insert(group, Stood { part: id, row });
             // It may have ceased to be led since the row left.
-            self.watch(group);
+            self.watch(group, None);
         }
         let part = Part {
             groups: rows
@@ -240,6 +276,16 @@ impl Standing {
         self.parts.insert(id, part);
     }
 
+    /// The peer has confirmed a row that it was not to keep. All that it would tell from now on, that its leader is
+    /// alive, an earlier row of its term tells too: so that one stands for it.
+    pub(super) fn renew(&mut self, group: GroupId, row: BeatRow) {
+        if let Some(stood) = self.stood.get_mut(&group)
+            && stood.row.term == row.term
+        {
+            stood.row = row;
+        }
+    }
+
     /// The group that stands in a part, at this place of its round.
     pub(super) fn group_at(&self, id: PartId, place: u32) -> Option<GroupId> {
         let groups = &self.parts.get(&id)?.groups;
@@ -252,7 +298,7 @@ impl Standing {
     /// The peer does not confirm the group's row.
     pub(super) fn refuse(&mut self, group: GroupId) {
         self.leave(group);
-        self.watch(group);
+        self.watch(group, None);
     }
 
     fn leave(&mut self, group: GroupId) {
@@ -312,8 +358,9 @@ mod tests {
     struct Peer {
         standing: Standing,
         round: u64,
-        /// What each group's row says now, and what the peer keeps.
+        /// What each group's row says now, what the peer has confirmed last, and what it keeps.
         rows: BTreeMap<GroupId, BeatRow>,
+        confirmed: BTreeMap<GroupId, BeatRow>,
         kept: BTreeMap<PartId, BTreeMap<GroupId, BeatRow>>,
     }
 
@@ -327,7 +374,7 @@ mod tests {
         fn write(&mut self, group: GroupId) {
             let last = self.rows.get(&group).map_or(1, |row| row.last.0 + 1);
             self.rows.insert(group, row(last));
-            self.standing.watch(group);
+            self.standing.watch(group, Some(row(last).term));
         }
 
         /// A beat; how many rows went with it.
@@ -336,10 +383,15 @@ mod tests {
                 self.standing.give_up(part);
             }
             let (mut sent, mut to_keep) = (0, Vec::new());
-            for group in self.standing.watched() {
+            for group in self.standing.due() {
                 match self.standing.look(group, self.rows.get(&group).copied()) {
                     Sending::Stands => {}
                     Sending::Plain => sent += 1,
+                    Sending::ToRenew => {
+                        sent += 1;
+                        self.confirmed.insert(group, self.rows[&group]);
+                        self.standing.renew(group, self.rows[&group]);
+                    }
                     Sending::ToKeep => to_keep.push(group),
                 }
             }
@@ -361,12 +413,13 @@ mod tests {
                     .collect();
                 self.standing.stand(Duration::ZERO, id, &rows);
                 let rows = rows.into_iter().map(|(_, group, row)| (group, row));
+                self.confirmed.extend(rows.clone());
                 self.kept.insert(id, rows.collect());
             }
             sent + to_keep.len()
         }
 
-        /// What is not sent has been kept as it is, and each part counts what stands in it.
+        /// What is not sent has been confirmed as it is and is repeated, and each part counts what stands in it.
         fn check(&mut self) {
             for (group, row) in &self.rows {
                 if self.standing.watched.contains_key(group) {
@@ -374,7 +427,8 @@ mod tests {
                 }
                 let stood = self.standing.stood[group];
                 assert!(self.standing.parts.contains_key(&stood.part));
-                assert_eq!(self.kept[&stood.part].get(group), Some(row));
+                assert!(self.kept[&stood.part].contains_key(group));
+                assert_eq!(self.confirmed[group], *row);
             }
             for (id, _) in self.standing.left.values().flatten() {
                 assert!(self.standing.parts.contains_key(id));
@@ -395,7 +449,58 @@ mod tests {
         assert_eq!(peer.beat(), 0);
         peer.write(GroupId(7));
         assert_eq!(peer.beat(), 1, "the others stand");
+        assert_eq!(peer.beat(), 0, "and its earlier row does for it");
         peer.check();
+    }
+
+    fn idle(groups: u64) -> Peer {
+        let mut peer = Peer::new();
+        (0..groups).map(GroupId).for_each(|group| peer.write(group));
+        while peer.beat() > 0 {}
+        peer
+    }
+
+    #[test]
+    fn many_take_turns() {
+        for (groups, turns) in [(512, 1), (513, 2), (5_000, 4)] {
+            let (mut peer, mut sent) = (idle(groups), 0);
+            for _ in 0..8 {
+                (0..groups).map(GroupId).for_each(|group| peer.write(group));
+                sent += count(peer.beat());
+            }
+            assert_eq!(sent, groups * 8 / turns);
+        }
+    }
+
+    #[test]
+    fn none_waits_for_its_turn_that_is_not_heard_or_is_not_to_be() {
+        let mut peer = idle(2_000);
+        (0..=2_000).map(GroupId).for_each(|group| peer.write(group));
+        peer.standing.watch(GroupId(1), None);
+        peer.standing.watch(GroupId(2), Some(Term::new(2).unwrap()));
+        peer.standing.refuse(GroupId(3));
+        peer.standing.begin_beat();
+        assert_eq!(peer.standing.due(), [1, 2, 3, 2_000].map(GroupId));
+    }
+
+    #[test]
+    fn no_row_stands_for_one_of_another_term() {
+        let Peer { mut standing, .. } = idle(1);
+        let term = Term::new(2).unwrap();
+        let later = BeatRow { term, ..row(2) };
+        standing.renew(GroupId(0), later);
+        assert_eq!(standing.look(GroupId(0), Some(later)), Sending::Plain);
+    }
+
+    /// It is repeated there still, for the sake of the others.
+    #[test]
+    fn a_part_outlives_a_leader_whose_row_has_left_it() {
+        let Peer {
+            mut standing, kept, ..
+        } = idle(20);
+        standing.refuse(GroupId(7));
+        let outlived = standing.outlived(GroupId(7), row(1).term, false);
+        assert!(outlived.iter().eq(kept.keys()));
     }
 
     #[test]

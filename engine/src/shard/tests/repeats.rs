@@ -60,6 +60,30 @@ fn what_is_written_is_committed_everywhere_and_then_stands_again() {
     assert_eq!(rows_sent(&cluster), rows);
 }
 
+#[test]
+fn a_write_to_an_idle_group_costs_one_row_for_each_follower() {
+    let mut cluster = idle();
+    let rows = rows_sent(&cluster);
+    produced(cluster.ask(1, produce("b")));
+    cluster.run(3 * SECOND);
+    assert_eq!(rows_sent(&cluster), rows + 2);
+}
+
+/// For less time than it takes to give a part up.
+#[test]
+fn that_row_goes_again_if_it_is_lost() {
+    let mut cluster = idle();
+    produced(cluster.ask(1, produce("b")));
+    cluster.cut(3);
+    cluster.run(Timing::default().heartbeat_interval * 2);
+    assert_eq!(cluster.status(3).log_end_offset.0, 2);
+    assert_eq!(cluster.status(3).high_watermark.0, 1);
+    cluster.mend(3);
+    cluster.run(SECOND);
+    assert_eq!(cluster.status(3).high_watermark.0, 2);
+    assert_eq!(cluster.report(3).shard.repeats_missed, 0);
+}
+
 /// What was repeated before it began says nothing to a read.
 #[test]
 fn a_read_of_an_idle_group_waits_for_rows_of_its_own() {
@@ -168,9 +192,8 @@ fn who_leads_no_more_is_repeated_no_more() {
     is_missed_once_deposed(idle());
 }
 
-/// Its older row is still repeated, for the sake of the others.
 #[test]
-fn nor_is_it_by_a_round_that_its_row_has_left() {
+fn nor_is_it_by_an_earlier_row_among_those_of_others() {
     let mut cluster = Cluster::new(3);
     for group in (10..30).map(GroupId) {
         cluster.host_everywhere(group);
@@ -278,7 +301,7 @@ fn groups_that_are_busy_keep_none_of_the_others_awake() {
     // Two followers, some 34 beats, a row for each and one more while it is on its way.
     let sent = rows_sent(&cluster) - rows;
     assert!((34..=200).contains(&sent), "{sent}");
-    // Each of them in turn, so that all go from part to part.
+    // Each of them in turn.
     for &group in others.iter().cycle().take(60) {
         cluster.submit_to(1, group, produce("now and then"));
         cluster.run(SECOND / 5);
@@ -379,4 +402,27 @@ fn who_has_missed_a_new_term_does_not_hear_the_old_leader_for_ever() {
     cluster.mend(3);
     cluster.run(4 * SECOND);
     assert!(cluster.status(1).is_leader || cluster.status(3).is_leader);
+}
+
+#[test]
+fn groups_whose_rows_take_turns_keep_their_leader_and_get_what_was_lost() {
+    let mut cluster = idle_among_many();
+    let (rows, elected, beats) = (rows_sent(&cluster), leaderships(&cluster), 20);
+    cluster.drop_appends(true);
+    let groups = (100..100 + MANY).map(GroupId).chain([GROUP]);
+    let tickets: Vec<Ticket> = groups
+        .map(|group| cluster.submit_to(1, group, produce("b")))
+        .collect();
+    cluster.run(Timing::default().heartbeat_interval * beats);
+    assert_eq!(
+        (rows_sent(&cluster) - rows) / MANY / 2,
+        u64::from(beats / 2)
+    );
+    cluster.drop_appends(false);
+    cluster.run(5 * SECOND);
+    for ticket in tickets {
+        produced(cluster.answer(ticket));
+    }
+    assert_eq!(cluster.status(3).high_watermark.0, 2);
+    assert_eq!(leaderships(&cluster), elected);
 }

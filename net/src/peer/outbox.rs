@@ -10,8 +10,11 @@ use tokio::sync::Notify;
 pub(super) const LENGTH_BYTES: usize = 4;
 
 /// Chunks below this size are copied together: a chunk of its own costs QUIC more than moving so
-/// few bytes.
-const SPLICE_BYTES_MIN: usize = 1_024;
+/// few bytes. To send one, quinn goes through all before it that are not acknowledged.
+const SPLICE_BYTES_MIN: usize = 4 << 10;
+
+/// Such a copy is a chunk when it has so many bytes: it grows by being copied again.
+const TAIL_BYTES_MAX: usize = 32 << 10;
 
 /// A bounded queue of frames, already in wire form: a length (little-endian) and the frame's
 /// bytes.
@@ -125,6 +128,9 @@ impl Waiting {
     fn splice(&mut self, chunk: &Bytes) {
         if chunk.len() < SPLICE_BYTES_MIN {
             self.tail.extend_from_slice(chunk);
+            if self.tail.len() >= TAIL_BYTES_MAX {
+                self.cut_tail();
+            }
             return;
         }
         self.cut_tail();
@@ -163,13 +169,13 @@ mod tests {
             .unwrap();
         outbox.push(&[], 0).unwrap();
         outbox
-            .push(&[Bytes::from("x"), large.clone(), Bytes::from("y")], 1_026)
+            .push(&[Bytes::from("x"), large.clone(), Bytes::from("y")], 4_098)
             .unwrap();
         let chunks = taken(&outbox).unwrap();
         assert_eq!(
             chunks,
             [
-                Bytes::from_static(b"\x03\0\0\0abc\0\0\0\0\x02\x04\0\0x"),
+                Bytes::from_static(b"\x03\0\0\0abc\0\0\0\0\x02\x10\0\0x"),
                 large.clone(),
                 Bytes::from_static(b"y"),
             ]
@@ -180,6 +186,16 @@ mod tests {
             "large chunks are not copied"
         );
         assert_eq!(taken(&outbox), None);
+    }
+
+    #[test]
+    fn many_small_batches_become_few_chunks() {
+        let outbox = Outbox::new(1 << 20);
+        let batches: Vec<Bytes> = (0..100).map(|it| vec![it; 1_100].into()).collect();
+        outbox.push(&batches, 110_000).unwrap();
+        let chunks = taken(&outbox).unwrap();
+        assert_eq!(chunks.len(), 4);
+        assert_eq!(chunks.concat()[LENGTH_BYTES..], batches.concat());
     }
 
     #[test]

@@ -74,8 +74,8 @@ struct Waiting {
 struct Rows {
     /// By slot.
     rows: Vec<Row>,
-    /// The first batch of each row that has one. Their order is that in which they were begun.
-    fronts: BTreeMap<BatchId, Slot>,
+    /// The first batch of each row that has one, and when it was begun, which is their order too.
+    fronts: BTreeMap<BatchId, (Slot, Instant)>,
     /// Which of those are full.
     full: BTreeSet<BatchId>,
     /// What batches hold that take records still.
@@ -143,7 +143,7 @@ impl Rows {
     fn push(&mut self, slot: Slot, batch: Batch) {
         let waiting = &mut self.rows[slot.0].waiting;
         if waiting.is_empty() {
-            self.fronts.insert(batch.id, slot);
+            self.fronts.insert(batch.id, (slot, batch.begun));
         }
         self.open_bytes += batch.reserved_bytes();
         waiting.push_back(Waiting { batch, full: false });
@@ -159,7 +159,7 @@ impl Rows {
         self.fronts.remove(&batch.id);
         self.full.remove(&batch.id);
         if let Some(next) = waiting.front() {
-            self.fronts.insert(next.batch.id, slot);
+            self.fronts.insert(next.batch.id, (slot, next.batch.begun));
             if next.full {
                 self.full.insert(next.batch.id);
             }
@@ -335,7 +335,7 @@ impl Accumulator {
         self.memory.close();
         let mut state = self.lock();
         let mut unsent = Vec::new();
-        while let Some((_, &slot)) = state.rows.fronts.first_key_value() {
+        while let Some((_, &(slot, _))) = state.rows.fronts.first_key_value() {
             unsent.extend(state.rows.pop(slot));
         }
         drop(state);
@@ -368,21 +368,15 @@ impl Accumulator {
         let state = self.lock();
         let rows = &state.rows;
         let mut due = Vec::with_capacity(rows.fronts.len());
-        for (&id, &slot) in &rows.fronts {
-            if state.all_go_at_once() || id < state.flush_below {
-                due.push(slot);
-                continue;
-            }
-            let begun = rows.front(slot).map(|front| front.batch.begun);
-            let at = begun.map(|begun| begun + self.linger);
-            if at.is_none_or(|at| at <= now) {
+        let (all_go, due_if_begun) = (state.all_go_at_once(), now.checked_sub(self.linger));
+        for (&id, &(slot, begun)) in &rows.fronts {
+            if all_go || id < state.flush_below || Some(begun) <= due_if_begun {
                 due.push(slot);
                 continue;
             }
             // Those behind it were begun later.
-            let full = rows.full.range(id..).map(|id| rows.fronts[id]);
-            due.extend(full);
-            return (due, at);
+            due.extend(rows.full.range(id..).map(|id| rows.fronts[id].0));
+            return (due, Some(begun + self.linger));
         }
         (due, None)
     }
@@ -407,9 +401,8 @@ impl Accumulator {
     pub(super) fn take_expired(&self, now: Instant, timeout: Duration) -> Vec<Batch> {
         let mut state = self.lock();
         let mut expired = Vec::new();
-        while let Some((_, &slot)) = state.rows.fronts.first_key_value() {
-            let begun = state.rows.front(slot).map(|front| front.batch.begun);
-            if begun.is_some_and(|begun| begun + timeout > now) {
+        while let Some((_, &(slot, begun))) = state.rows.fronts.first_key_value() {
+            if begun + timeout > now {
                 break;
             }
             expired.extend(state.rows.pop(slot));

@@ -24,6 +24,7 @@ import network
 import peers
 import processes
 import scale
+import sparse
 from comparison import Comparison
 from processes import Failed, Servers, Unavailable
 from report import COLUMNS, Results, Spread, medians, ratio_table, table
@@ -86,6 +87,12 @@ class Networks(unittest.TestCase):
         gone = {words[3] for words in done if words[:3] == ["ip", "netns", "delete"]}
         self.assertEqual(made, {"n-switch", "n-0"})
         self.assertEqual(gone, made)
+
+
+class Sparse(unittest.TestCase):
+    def test_ratios_are_of_each_turn_and_none_is_to_nothing(self):
+        figures = {"a": [[4, 100, 20, 0], [8, 200, 10, 0]], "b": [[4, 50, 2, 0], [8, 100, 1, 3]]}
+        self.assertRegex(sparse.table(500, figures)[-1], r"^b / a +1\.00 \S+ +0\.50 \S+ +0\.10 \S+ +-$")
 
 
 class Builds(unittest.TestCase):

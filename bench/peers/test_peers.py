@@ -91,7 +91,8 @@ class Networks(unittest.TestCase):
 
 class Sparse(unittest.TestCase):
     def test_ratios_are_of_each_turn_and_none_is_to_nothing(self):
-        figures = {"a": [[4, 100, 20, 0], [8, 200, 10, 0]], "b": [[4, 50, 2, 0], [8, 100, 1, 3]]}
+        figures = {"a": [[4, 100, 20, 0], [8, 200, 10, 0], [8, 900, 10, 0]],
+                   "b": [[4, 50, 2, 0], [8, 800, 1, 3], [8, 450, 1, 0]]}
         self.assertRegex(sparse.table(500, figures)[-1], r"^b / a +1\.00 \S+ +0\.50 \S+ +0\.10 \S+ +-$")
 
 

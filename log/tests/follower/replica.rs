@@ -25,7 +25,8 @@ pub(super) struct Replica {
     log_start: Offset,
     /// How often its files were damaged.
     pub(super) rots: u32,
-    /// Whether a read may have failed, or given what is not on the disk.
+    /// Whether a read may have failed, or given what is not on the disk. In any life: after a wrong bit the
+    /// scrubber of a later one may find a block bad.
     pub(super) is_misread: bool,
     life: Life,
 }

@@ -172,6 +172,21 @@ impl MemoryDisk {
         })
     }
 
+    /// Whether reads fail that touch the [sector](super::SECTOR) with this byte of a file (a latent sector
+    /// error). That lasts through crashes and renames, until the sector is written. Earlier mappings do not notice.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::NotFound`].
+    pub fn set_bad_sector(
+        &self,
+        path: &str,
+        offset: u64,
+        is_bad: bool,
+    ) -> Result<(), StorageError> {
+        self.alter(path, |file| file.bad_sectors.set(offset, is_bad))
+    }
+
     /// Gives a file another size, durably and aligned or not: shorter, or longer with zeros.
     ///
     /// # Errors

@@ -1,10 +1,13 @@
 //! One file of a disk in memory: what a process reads, what a power cut leaves, and the changes
 //! between the two.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use super::content::Content;
+use super::crash::SECTOR;
+use crate::storage::StorageError;
 
 /// Names one pending change of a disk in memory. Later changes have larger ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,6 +27,43 @@ pub(in crate::storage) struct FileNode {
     pub(super) open: u32,
     /// Alive while somebody maps it.
     pub(super) mapped: Weak<()>,
+    pub(super) bad_sectors: BadSectors,
+}
+
+/// The sectors of a file that cannot be read, by their offsets.
+#[derive(Debug, Clone, Default)]
+pub(super) struct BadSectors(BTreeSet<u64>);
+
+impl BadSectors {
+    pub(super) fn set(&mut self, offset: u64, is_bad: bool) {
+        let sector = offset - offset % SECTOR as u64;
+        match is_bad {
+            true => self.0.insert(sector),
+            false => self.0.remove(&sector),
+        };
+    }
+
+    /// Refuses a read that meets one.
+    pub(super) fn check(&self, path: &str, offset: u64, len: usize) -> Result<(), StorageError> {
+        let touched = offset - offset % SECTOR as u64..offset.saturating_add(len as u64);
+        match self.0.range(touched).next() {
+            None => Ok(()),
+            Some(sector) => Err(StorageError::Io {
+                path: path.to_owned(),
+                call: "read",
+                reason: format!("the sector at {sector} is bad"),
+            }),
+        }
+    }
+
+    /// A drive takes a spare for a bad sector that is written.
+    fn replace(&mut self, change: &Data) {
+        let gone = match change {
+            Data::Write { offset, bytes } => *offset..offset + bytes.len() as u64,
+            Data::Resize { len } => *len..u64::MAX,
+        };
+        self.0.retain(|sector| !gone.contains(sector));
+    }
 }
 
 /// A change of a file's bytes that a power cut may undo, whole or in parts.
@@ -54,6 +94,7 @@ pub(in crate::storage) enum Left {
 impl FileNode {
     pub(super) fn begin(&mut self, id: ChangeId, data: Data) {
         data.apply(&mut self.live);
+        self.bad_sectors.replace(&data);
         self.changes.push(DataChange {
             id,
             data,

@@ -6,7 +6,7 @@ use highwater_record::{Buffer, BufferMut};
 
 use super::MemoryDisk;
 use super::image::{Effect, Image};
-use super::node::Left;
+use super::node::{BadSectors, Left};
 use super::tree::NodeId;
 use crate::storage::files::{FileTable, OPEN_FILES_MAX};
 use crate::storage::op::total;
@@ -241,8 +241,9 @@ impl Session {
             Op::Read { file, offset, len } => {
                 let open = self.open_file(file)?;
                 check::read(&open.path, offset, len, image.alignment)?;
-                let bytes = image.node(open.node).live.read(offset, len);
-                return answer(Output::Read(Buffer::from(bytes)));
+                let node = image.node(open.node);
+                node.bad_sectors.check(&open.path, offset, len)?;
+                return answer(Output::Read(Buffer::from(node.live.read(offset, len))));
             }
             Op::Sync { file } => image.sync(self.writable(file)?.node),
             Op::Truncate { file, len } => {
@@ -394,6 +395,7 @@ fn over() -> StorageError {
 struct MemoryMapping {
     path: String,
     bytes: Vec<u8>,
+    bad_sectors: BadSectors,
     /// Lets the disk refuse to change what is mapped.
     _alive: Arc<()>,
 }
@@ -404,7 +406,8 @@ impl Mapping for MemoryMapping {
     }
 
     fn populate(&self, offset: usize, len: usize, _: bool) -> Result<(), StorageError> {
-        check::window(&self.path, offset, len, self.bytes.len())
+        check::window(&self.path, offset, len, self.bytes.len())?;
+        self.bad_sectors.check(&self.path, offset as u64, len)
     }
 }
 
@@ -416,6 +419,7 @@ fn map(image: &mut Image, path: String) -> Result<Begun, StorageError> {
     let mapping = MemoryMapping {
         path,
         bytes,
+        bad_sectors: image.node(node).bad_sectors.clone(),
         _alive: image.mapped(node),
     };
     answer(Output::Mapped(Arc::new(mapping)))

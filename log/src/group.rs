@@ -347,6 +347,18 @@ impl Group {
         self.damage.holes.iter().find(in_hole).map(|_| index)
     }
 
+    /// Those of the start's holes that are still there.
+    pub(crate) fn unseen(&self) -> Vec<(LogIndex, LogIndex)> {
+        let all = self.damage.unseen.iter().copied();
+        all.filter(|&(from, to)| {
+            self.damage
+                .holes
+                .iter()
+                .any(|it| it.0 <= to && from <= it.1)
+        })
+        .collect()
+    }
+
     /// Notes that an entry turned out to be bad. It had been durable: never cut, quarantined.
     pub(crate) fn note_hole(&mut self, index: LogIndex) {
         if index == LogIndex::ZERO || self.hole_at(index).is_some() {
@@ -417,6 +429,7 @@ impl Group {
         holes.sort_unstable();
         holes.dedup();
         self.damage.holes = holes;
+        self.damage.unseen = self.unseen();
         if self.is_quarantined_to_end() {
             return false;
         }

@@ -12,6 +12,8 @@ use crate::ids::{LogIndex, Sequence};
 pub(crate) struct KnownDamage {
     /// Entries that are bad or missing, ascending, each first and last.
     pub(crate) holes: Vec<(LogIndex, LogIndex)>,
+    /// The holes that the start has found: nobody knows their terms and producers.
+    pub(crate) unseen: Vec<(LogIndex, LogIndex)>,
     /// Files of which something is bad, entries or not.
     pub(crate) suspects: BTreeSet<Sequence>,
     /// The file whose repair was given up last: others have their turn first.

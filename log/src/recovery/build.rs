@@ -284,6 +284,7 @@ fn take_holes(group: &mut Group, image: &GroupImage, known: Option<QuarantineRec
     let holes = image.verdict.quarantine.as_ref();
     if let Some(holes) = holes.filter(|holes| !holes.reaches_end) {
         group.damage.holes.clone_from(&holes.ranges);
+        group.damage.unseen.clone_from(&holes.ranges);
     }
     if let Some(known) = known.filter(|_| !group.is_quarantined_to_end())
         && let Some(segment) = group.segments.iter().find(|it| it.holds(known.first))

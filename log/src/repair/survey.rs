@@ -35,6 +35,9 @@ pub(crate) struct SurveyOf {
 #[derive(Debug)]
 pub(crate) struct Survey {
     of: SurveyOf,
+    /// Entries that count as bad even if the disk delivers them now, each first and last: log and owner learn
+    /// only what is supplied.
+    unseen: Vec<(LogIndex, LogIndex)>,
     /// Bytes of the file as far as they were read and are still needed.
     bytes: Vec<u8>,
     /// Where the first of them lies in the file.
@@ -61,9 +64,10 @@ enum Look {
 }
 
 impl Survey {
-    pub(crate) fn new(of: &SurveyOf) -> Survey {
+    pub(crate) fn new(of: &SurveyOf, unseen: Vec<(LogIndex, LogIndex)>) -> Survey {
         Survey {
             of: *of,
+            unseen,
             bytes: Vec::new(),
             start: of.first_frame,
             position: of.first_frame,
@@ -162,7 +166,9 @@ impl Survey {
             self.position += u64_of(len);
             return;
         }
-        if is_good && (self.fits(header) || self.reopens(header)) {
+        let mut unseen = self.unseen.iter();
+        let is_wanted = unseen.any(|&(first, last)| (first..=last).contains(&header.index));
+        if is_good && !is_wanted && (self.fits(header) || self.reopens(header)) {
             if let Some(from) = self.bad_from.take() {
                 let (to, last) = (Some(self.position), header.index.before());
                 self.note_gap(from, to, last, Behind::Frame(*header));

@@ -115,6 +115,8 @@ struct Facts {
     recycled: bool,
     /// Where some of its entries begin, ascending.
     indexed: Vec<(LogIndex, u64)>,
+    /// See [`Group::unseen`].
+    unseen: Vec<(LogIndex, LogIndex)>,
 }
 
 /// Bytes that are being read. What the disk refuses is read again block by block.
@@ -154,6 +156,7 @@ impl RepairJob {
                 end: limit,
                 is_sealed: segment.state == SegmentState::Sealed,
                 recycled: segment.recycled,
+                unseen: group.unseen(),
                 indexed: segment
                     .points
                     .as_slice()
@@ -205,6 +208,7 @@ impl RepairJob {
                 begin: Some(begin),
                 len: identity.size,
                 indexed: Vec::new(),
+                unseen: Vec::new(),
                 start: before,
                 end: behind,
                 is_sealed: false,
@@ -613,7 +617,7 @@ impl RepairJob {
             end,
             ..
         } = self.segment;
-        self.survey = Some(Survey::new(&SurveyOf {
+        let of = SurveyOf {
             group: self.group,
             salt,
             first_frame,
@@ -622,7 +626,8 @@ impl RepairJob {
             end,
             data_end: self.footer.as_ref().map(|footer| footer.data_end),
             len: self.found_len,
-        }));
+        };
+        self.survey = Some(Survey::new(&of, self.segment.unseen.clone()));
         self.read(Phase::Surveying, first_frame, first_frame + STEP_BYTES)
     }
 

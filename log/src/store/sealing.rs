@@ -293,11 +293,14 @@ impl<S: Storage> Store<S> {
             offset,
             damage: Damage::Frame { index },
         });
-        if let Some(state) = self.groups.get_mut(&group) {
+        if let Some(state) = self.groups.get_mut(&group)
+            && let Some(segment) = state.segment_mut(sequence)
+        {
+            segment.announced = false;
+            // A bad sector may lie behind all entries, and the next index is another file's.
+            let index = index.min(segment.last());
             state.note_hole(index);
-            if let Some(segment) = state.segment_mut(sequence) {
-                segment.announced = false;
-            }
+            state.damage.suspects.insert(sequence);
             self.journal.stage(group, None);
             self.note_damaged(group);
         }

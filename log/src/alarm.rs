@@ -68,6 +68,12 @@ pub enum Damage {
     /// A block of a sealed file.
     #[error("a block of a sealed file is bad")]
     Block,
+    /// The first block of a file that the disk refuses. What that has cost is reported apart.
+    #[error("the disk cannot read a block")]
+    Unreadable,
+    /// Acknowledged entries, or a cut, may lie in what the disk refuses.
+    #[error("the log may go on here, and the disk cannot read it")]
+    UnreadableEnd,
     /// A frame of a sealed file, met by a reader.
     #[error("the frame of entry {index} is bad")]
     Frame {

@@ -1,18 +1,20 @@
 //! Operations that are waited for: start-up and tools only.
 
 mod opener;
+mod salvage;
 
 use std::collections::BTreeMap;
 
 use highwater_record::Buffer;
 
-use crate::format::BLOCK;
 use crate::ids::GroupId;
 use crate::paths;
 use crate::scan::ReadAt;
 use crate::storage::{Completion, DirEntry, FileId, Op, Output, Storage, StorageError, Token};
 
 pub(crate) use opener::{Opener, Peek};
+pub(crate) use salvage::BadBlocks;
+use salvage::Salvage;
 
 /// So many files or directories are worked on at a time: the storage on io_uring has as many threads.
 pub(crate) const SIDE_BY_SIDE: usize = 16;
@@ -27,6 +29,7 @@ const READS_AHEAD: usize = 3;
 pub(crate) struct Blocking<'a, S> {
     storage: &'a mut S,
     completions: Vec<Completion>,
+    salvage: Option<Salvage>,
 }
 
 impl<'a, S: Storage> Blocking<'a, S> {
@@ -40,6 +43,7 @@ impl<'a, S: Storage> Blocking<'a, S> {
         Blocking {
             storage,
             completions: Vec::new(),
+            salvage: None,
         }
     }
 
@@ -152,25 +156,6 @@ impl<'a, S: Storage> Blocking<'a, S> {
         Ok(Some(read?.to_vec()))
     }
 
-    /// A whole file, block by block, with zeros for what the disk does not deliver; and where that begins.
-    pub(crate) fn salvage(&mut self, path: &str) -> Result<(Vec<u8>, Option<u64>), StorageError> {
-        let open = self.open(path, false)?;
-        let block = self.alignment().max(BLOCK);
-        let (mut bytes, mut first_bad) = (Vec::new(), None);
-        for offset in (0..open.len).step_by(block) {
-            match self.reader(&open).read_once(offset, block) {
-                Ok(part) => bytes.extend_from_slice(&part),
-                Err(StorageError::Io { .. }) => {
-                    bytes.resize(bytes.len() + block, 0);
-                    first_bad.get_or_insert(offset);
-                }
-                Err(other) => return Err(other),
-            }
-        }
-        self.close(open.file)?;
-        Ok((bytes, first_bad))
-    }
-
     pub(crate) fn reader<'b>(&'b mut self, open: &'b OpenFile) -> FileReader<'b, 'a, S> {
         FileReader { io: self, open }
     }
@@ -218,7 +203,8 @@ impl<S: Storage> FileReader<'_, '_, S> {
             return Ok(bytes);
         }
         let file = self.open.file;
-        self.io.run(Op::Read { file, offset, len }).map(bytes_of)
+        let read = self.io.run(Op::Read { file, offset, len }).map(bytes_of);
+        read.or_else(|error| self.io.read_around(self.open, offset, len, error))
     }
 }
 
@@ -284,7 +270,11 @@ impl<S: Storage> ReadAt for ReadAhead<'_, '_, S> {
         self.wait_through(offset);
         self.reads.retain(|&at, _| at >= offset);
         match self.reads.remove(&offset).flatten() {
-            Some(read) => read.map(bytes_of),
+            Some(Ok(read)) => Ok(bytes_of(read)),
+            Some(Err(error)) => {
+                self.wait_through(u64::MAX);
+                self.io.read_around(self.open, offset, len, error)
+            }
             None => Ok(Buffer::new()),
         }
     }

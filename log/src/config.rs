@@ -25,6 +25,10 @@ pub const JOURNAL_HALF_BYTES: u64 = 4 << 20;
 /// How many times as large as the last that it filled a group's next file is at most.
 pub const SEGMENT_GROWTH: u64 = 8;
 
+/// A [`StoreConfig::unreadable_bytes_max`] for a replica among others. Bad sectors come a few at a time, and a
+/// drive may take seconds to refuse each: with more than this it is the disk that has failed.
+pub const UNREADABLE_BYTES: u64 = 256 << 10;
+
 /// Settings of a shard's store.
 #[derive(Debug, Clone)]
 pub struct StoreConfig {
@@ -75,6 +79,9 @@ pub struct StoreConfig {
     pub scrub_bytes_per_second: u64,
     /// How long a pass over all sealed files takes at least: the next begins no sooner.
     pub scrub_interval: Duration,
+    /// How many bytes of groups' files the disk may refuse at a start. They count as damage; with more the start
+    /// fails. Leave it at 0 where no peers can end a quarantine, which outlasts a disk that recovers.
+    pub unreadable_bytes_max: u64,
 }
 
 impl Default for StoreConfig {
@@ -96,6 +103,7 @@ impl Default for StoreConfig {
             reserve_bytes: 64 << 20,
             scrub_bytes_per_second: 0,
             scrub_interval: Duration::from_secs(24 * 3600),
+            unreadable_bytes_max: 0,
         }
     }
 }

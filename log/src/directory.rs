@@ -7,6 +7,7 @@ use highwater_record::Buffer;
 
 use crate::alarm::{Alarm, Damage};
 use crate::blocking::{Blocking, Opener, Peek};
+use crate::config::UNREADABLE_BYTES;
 use crate::error::{FormatError, OpenError};
 use crate::format::directory::DirectoryIdentity;
 use crate::format::identity::FileIdentity;
@@ -365,9 +366,10 @@ impl Directory {
                 Ok(None) if shard >= self.identity.journals => {}
                 Ok(None) => self.alarm(path, 0, Damage::JournalMissing),
                 Err(StorageError::Io { .. }) if is_one_read => {
-                    let (bytes, first_bad) = io.salvage(&path)?;
-                    copies[copy] = bytes;
-                    if let Some(offset) = first_bad {
+                    let mut all_of_it = u64::MAX;
+                    let (bytes, bad) = io.salvage(&mut all_of_it, |io| io.read_whole(&path))?;
+                    copies[copy] = bytes.unwrap_or_default();
+                    if let Some(offset) = bad.first() {
                         self.alarm(path, offset, Damage::JournalCopy);
                     }
                 }
@@ -495,9 +497,11 @@ impl Directory {
             files.extend(sequences.map(|sequence| paths::segment(group, sequence)));
         }
         let mut opener = Opener::new(files.clone(), Peek::Identity);
+        let mut bad_bytes = UNREADABLE_BYTES;
         for path in files {
             let open = opener.next(io)?;
-            let block = read_front(io, open)?;
+            // A store judges what cannot be read.
+            let (block, _) = io.salvage(&mut bad_bytes, |io| read_front(io, open))?;
             if let Err(fault @ FormatFault::Newer { .. }) = FileIdentity::decode(&block) {
                 return Err(version_error(path, fault));
             }

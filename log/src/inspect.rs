@@ -12,6 +12,7 @@ use highwater_record::crc32c;
 
 use crate::alarm::{Alarm, Damage};
 use crate::blocking::{Blocking, OpenFile};
+use crate::config::UNREADABLE_BYTES;
 use crate::directory::Directory;
 use crate::error::OpenError;
 use crate::format::FormatFault;
@@ -162,21 +163,28 @@ impl<S: Storage> Inspector<S> {
     ///
     /// # Errors
     ///
-    /// [`OpenError`] if they cannot be read, or a newer program wrote them. Damage is none.
+    /// [`OpenError`] if more than [`UNREADABLE_BYTES`] cannot be read, or a newer program wrote them. Damage is none.
     pub fn verify(&mut self, group: GroupId) -> Result<GroupReport, OpenError> {
-        let mut image = self.read(group)?;
+        let mut bad_bytes = UNREADABLE_BYTES;
+        let mut image = self.read(group, bad_bytes)?;
         let mut io = Blocking::new(&mut self.storage);
         for file in &image.files {
             if let Body::Sealed(footer) = &file.body {
                 let path = paths::segment(group, file.sequence);
                 let open = io.open(&path, false)?;
-                let bad = bad_blocks(&mut io, &open, footer)?;
+                let (bad, refused) =
+                    io.salvage(&mut bad_bytes, |io| bad_blocks(io, &open, footer))?;
                 io.close(open.file)?;
-                image.alarms.extend(bad.into_iter().map(|offset| Alarm {
+                let refused = refused
+                    .first()
+                    .filter(|_| file.bad_blocks.first().is_none());
+                let refused = refused.into_iter().map(|at| (at, Damage::Unreadable));
+                let found = refused.chain(bad.into_iter().map(|at| (at, Damage::Block)));
+                image.alarms.extend(found.map(|(offset, damage)| Alarm {
                     group: Some(group),
                     path: path.clone(),
                     offset,
-                    damage: Damage::Block,
+                    damage,
                 }));
             }
         }
@@ -187,13 +195,13 @@ impl<S: Storage> Inspector<S> {
     ///
     /// # Errors
     ///
-    /// As [`verify`](Inspector::verify).
+    /// As [`verify`](Inspector::verify), and at any block that cannot be read.
     pub fn walk(
         &mut self,
         group: GroupId,
         visit: &mut dyn FnMut(Place<'_>, Item<'_>),
     ) -> Result<(), OpenError> {
-        let image = self.read(group)?;
+        let image = self.read(group, 0)?;
         let mut io = Blocking::new(&mut self.storage);
         for (file, verdict) in image.files.iter().zip(&image.verdict.files) {
             let path = paths::segment(group, file.sequence);
@@ -220,18 +228,24 @@ impl<S: Storage> Inspector<S> {
     ///
     /// # Errors
     ///
-    /// As [`verify`](Inspector::verify).
+    /// As [`verify`](Inspector::verify), and at any block that cannot be read.
     pub fn entries(&mut self, group: GroupId) -> Result<Entries<'_, S>, OpenError> {
-        let image = self.read(group)?;
+        let image = self.read(group, 0)?;
         Ok(Entries::new(&mut self.storage, group, &image))
     }
 
-    fn read(&mut self, group: GroupId) -> Result<GroupImage, OpenError> {
+    fn read(&mut self, group: GroupId, bad_bytes: u64) -> Result<GroupImage, OpenError> {
         let (mut io, mut read) = (Blocking::new(&mut self.storage), None);
-        read_groups(&mut io, &self.directory, &[group], |_, _, image| {
-            read = Some(image);
-            Ok(())
-        })?;
+        read_groups(
+            &mut io,
+            &self.directory,
+            &[group],
+            bad_bytes,
+            |_, _, image| {
+                read = Some(image);
+                Ok(())
+            },
+        )?;
         Ok(read.expect("one group was asked for"))
     }
 }

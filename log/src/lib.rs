@@ -37,7 +37,8 @@ pub mod storage;
 pub use alarm::{Alarm, Damage};
 pub use config::{
     BODY_BYTES_MAX, GroupConfig, JOURNAL_HALF_BYTES, Retention, SEGMENT_BYTES_MAX,
-    SEGMENT_BYTES_MIN, SEGMENT_GROWTH, SNAPSHOT_BYTES_MAX, StoreConfig, WRITE_BYTES_MAX,
+    SEGMENT_BYTES_MIN, SEGMENT_GROWTH, SNAPSHOT_BYTES_MAX, StoreConfig, UNREADABLE_BYTES,
+    WRITE_BYTES_MAX,
 };
 pub use directory::{Directory, DirectoryFormat, Expected, SHARDS_MAX};
 pub use entry::{

@@ -8,6 +8,7 @@
 pub(crate) mod build;
 pub(crate) mod classify;
 pub(crate) mod driver;
+mod unreadable;
 pub(crate) mod view;
 
 #[cfg(test)]

@@ -128,6 +128,8 @@ pub(crate) struct Scan {
     pub(crate) frames: Frames,
     /// Where the run of good frames ends: where the first bad one starts, if there is one.
     pub(crate) run_end: u64,
+    /// Where the last good frame ends, in the run or behind it.
+    pub(crate) good_end: u64,
     /// The end of the run, if the first frame is good.
     pub(crate) end: Option<Position>,
     /// Behind the last byte that is not zero, as far as anyone looked; of a recycled file behind
@@ -193,6 +195,7 @@ impl<'a, R: ReadAt> Scanner<'a, R> {
                 begin: None,
                 frames: Frames::default(),
                 run_end: of.first_frame,
+                good_end: of.first_frame,
                 end: None,
                 written_end: of.first_frame,
                 points: Points::new(len),
@@ -216,6 +219,7 @@ impl<'a, R: ReadAt> Scanner<'a, R> {
         }
         self.scan.end = Some(end);
         self.scan.run_end = self.position;
+        self.scan.good_end = self.position;
         self.scan.written_end = self.position;
         Ok(())
     }
@@ -318,6 +322,7 @@ impl<'a, R: ReadAt> Scanner<'a, R> {
                 Some(frame) => {
                     self.scan.points.push(&header, at, frame.timestamp);
                     self.position += frame_len_u64(&header);
+                    self.scan.good_end = self.position;
                     self.scan.written_end = self.position;
                     self.scan.replay.push(frame.replayed);
                 }

@@ -451,6 +451,9 @@ impl<S: Storage> Store<S> {
     pub fn end_quarantine(&mut self, group: GroupId) -> Result<(), GroupError> {
         self.check_open()?;
         self.group_mut(group)?.end_quarantine();
+        if !self.groups[&group].damage.suspects.is_empty() {
+            self.note_damaged(group);
+        }
         self.journal.stage(group, None);
         self.dirty.insert(group);
         Ok(())

@@ -651,6 +651,11 @@ fn open_store(
             .scrub_bytes_per_second
             .div_ceil(u64::from(shards)),
         scrub_interval: Duration::from_secs(config.node.scrub_interval_s),
+        // A quarantine ends under a leader, whom the others must be able to elect.
+        unreadable_bytes_max: match config.cluster.nodes.len() {
+            ..3 => 0,
+            _ => highwater_log::UNREADABLE_BYTES,
+        },
         ..StoreConfig::default()
     };
     Store::open_with(

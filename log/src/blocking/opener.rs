@@ -67,7 +67,7 @@ impl Opener {
             io.close_all(std::mem::take(&mut self.open))?;
             let paths = self.paths.drain(..SIDE_BY_SIDE.min(self.paths.len()));
             (self.open, self.given) = (io.open_all(paths, false)?, 0);
-            self.read_ends(io)?;
+            self.read_ends(io);
         }
         self.given += 1;
         Ok(&self.open[self.given - 1])
@@ -77,7 +77,7 @@ impl Opener {
         io.close_all(self.open)
     }
 
-    fn read_ends<S: Storage>(&mut self, io: &mut Blocking<'_, S>) -> Result<(), StorageError> {
+    fn read_ends<S: Storage>(&mut self, io: &mut Blocking<'_, S>) {
         let block = io.alignment().max(BLOCK);
         let (mut places, mut reads) = (Vec::new(), Vec::new());
         for (at, open) in self.open.iter().enumerate() {
@@ -87,9 +87,11 @@ impl Opener {
                 reads.push(Op::Read { file, offset, len });
             }
         }
-        for ((at, offset), read) in places.into_iter().zip(io.run_all(reads)?) {
-            self.open[at].peeked.push((offset, bytes_of(read)));
+        for ((at, offset), read) in places.into_iter().zip(io.run_each(reads)) {
+            // Whoever needs what has failed reads it again, and judges that.
+            if let Ok(read) = read {
+                self.open[at].peeked.push((offset, bytes_of(read)));
+            }
         }
-        Ok(())
     }
 }

@@ -104,6 +104,7 @@ pub(crate) fn build_group(image: &GroupImage, record: GroupRecord) -> Group {
     // The lowest footer knows terms of entries that a quarantine has given up.
     group.epochs.cut(group.end.first());
     suspect_bad_begins(&mut group, image, record.quarantine);
+    suspect_bad_blocks(&mut group, image);
     take_holes(&mut group, image, record.quarantine);
     finish(&mut group, image);
     group.release_vacant();
@@ -120,6 +121,15 @@ fn suspect_bad_begins(group: &mut Group, image: &GroupImage, known: Option<Quara
         bad.contains(&segment.sequence) && (has_hole || group.begin_of(segment).is_some())
     });
     group.damage.suspects = found.map(|segment| segment.sequence).collect();
+}
+
+/// Files with blocks that cannot be read are copied even if no entry is lost: readers would stop there.
+fn suspect_bad_blocks(group: &mut Group, image: &GroupImage) {
+    for file in &image.files {
+        if file.bad_blocks.first().is_some() && group.segment_mut(file.sequence).is_some() {
+            group.damage.suspects.insert(file.sequence);
+        }
+    }
 }
 
 fn is_whole(image: &GroupImage) -> bool {

@@ -1,9 +1,10 @@
 //! Reads a group's files and puts them to the recovery rule.
 
 use super::classify::{Fault, FaultKind, FileVerdict, Rule, Verdict, classify};
+use super::unreadable::{assume_the_worst, hidden_end};
 use super::view::{BeginView, Content, FileView, Frames, GroupView, IdentityView};
 use crate::alarm::{Alarm, Damage};
-use crate::blocking::{Blocking, OpenFile, Opener, Peek, SIDE_BY_SIDE};
+use crate::blocking::{BadBlocks, Blocking, OpenFile, Opener, Peek, SIDE_BY_SIDE};
 use crate::directory::{Directory, read_front, version_error};
 use crate::entry::{Position, Snapshot};
 use crate::error::OpenError;
@@ -48,6 +49,8 @@ pub(crate) struct FileImage {
     pub(crate) body: Body,
     /// Whether it is sealed, and the disk has refused to show the hole that is known in it.
     pub(crate) hides_hole: bool,
+    /// What was taken for zeros, since the disk has refused it.
+    pub(crate) bad_blocks: BadBlocks,
 }
 
 /// Why a file's identity is not good.
@@ -75,10 +78,12 @@ pub(crate) struct GroupImage {
 }
 
 /// Reads groups' files and classifies them. `each` gets one group after the other. Changes nothing.
+/// Fails if the disk refuses more than `bad_bytes`.
 pub(crate) fn read_groups<S: Storage>(
     io: &mut Blocking<'_, S>,
     directory: &Directory,
     groups: &[GroupId],
+    mut bad_bytes: u64,
     mut each: impl FnMut(&mut Blocking<'_, S>, GroupId, GroupImage) -> Result<(), OpenError>,
 ) -> Result<(), OpenError> {
     let owner = Owner::of(directory);
@@ -94,28 +99,55 @@ pub(crate) fn read_groups<S: Storage>(
         let mut files = Vec::with_capacity(sequences.len());
         for sequence in sequences {
             let open = opener.next(io)?;
-            files.push(read_file(io, open, &owner, group, sequence, &mut alarms)?);
+            let (file, bad_blocks) = io.salvage(&mut bad_bytes, |io| {
+                read_file(io, open, &owner, group, sequence, &mut alarms)
+            })?;
+            files.push(FileImage { bad_blocks, ..file });
         }
-        let image = image_of(io, group, directory.records.get(&group), files, alarms)?;
-        each(io, group, image)?;
+        let record = directory.records.get(&group);
+        let known = record.and_then(|record| record.quarantine);
+        rescan_sealed(io, group, known, &mut files, &mut bad_bytes)?;
+        each(io, group, image_of(group, record, files, alarms))?;
     }
     Ok(opener.close(io)?)
 }
 
-fn image_of<S: Storage>(
-    io: &mut Blocking<'_, S>,
+fn image_of(
     group: GroupId,
     record: Option<&GroupRecord>,
     mut files: Vec<FileImage>,
     mut alarms: Vec<Alarm>,
-) -> Result<GroupImage, OpenError> {
-    let known = record.and_then(|record| record.quarantine);
-    rescan_sealed(io, group, known, &mut files)?;
-    let view = GroupView {
+) -> GroupImage {
+    let mut alarm = |file: &FileImage, offset, damage| {
+        alarms.push(Alarm {
+            group: Some(group),
+            path: paths::segment(group, file.sequence),
+            offset,
+            damage,
+        });
+    };
+    for file in &files {
+        if let Some(offset) = file.bad_blocks.first() {
+            alarm(file, offset, Damage::Unreadable);
+        }
+    }
+    let mut view = GroupView {
         position: record.and_then(|record| record.position),
         files: files.iter_mut().map(take_view).collect(),
     };
     let mut verdict = classify(&view, &Rule::default());
+    if verdict.quarantine.as_ref().is_none_or(|it| !it.reaches_end)
+        && let Some((at, offset)) = hidden_end(&files, verdict.last)
+    {
+        alarm(&files[at], offset, Damage::UnreadableEnd);
+        assume_the_worst(&mut view.files[at]);
+        // What is only assumed is not reported as found.
+        verdict = Verdict {
+            durable: verdict.durable,
+            faults: verdict.faults,
+            ..classify(&view, &Rule::default())
+        };
+    }
     if record.is_some_and(|record| record.quarantine.is_some_and(|it| it.reaches_end)) {
         give_up_tail(&mut verdict);
     }
@@ -125,11 +157,11 @@ fn image_of<S: Storage>(
     for fault in &verdict.faults {
         alarms.push(fault_alarm(group, &files, fault, &verdict));
     }
-    Ok(GroupImage {
+    GroupImage {
         files,
         verdict,
         alarms,
-    })
+    }
 }
 
 /// A replica that has not rejoined yet trusts nothing behind a hole: it goes on before the
@@ -178,6 +210,7 @@ fn read_file<S: Storage>(
         begin: None,
         body: Body::Unread,
         hides_hole: false,
+        bad_blocks: BadBlocks::default(),
     };
     if let Ok(identity) = &file.identity {
         if let Some(footer) = read_footer(io, open, identity).map_err(version)? {
@@ -328,6 +361,7 @@ fn rescan_sealed<S: Storage>(
     group: GroupId,
     known: Option<QuarantineRecord>,
     files: &mut [FileImage],
+    bad_bytes: &mut u64,
 ) -> Result<(), OpenError> {
     for at in 0..files.len() {
         let has_begin = files[at].begin.is_some();
@@ -346,10 +380,15 @@ fn rescan_sealed<S: Storage>(
             let path = paths::segment(group, files[at].sequence);
             let open = io.open(&path, false)?;
             let may_pass = !is_cut_into && known.is_some_and(|known| !known.reaches_end);
-            match scan_file(io, &open, identity) {
+            let bad_bytes = if may_pass { &mut 0 } else { &mut *bad_bytes };
+            match io.salvage(bad_bytes, |io| scan_file(io, &open, identity)) {
                 // Frames that a cut has hidden may follow.
-                Ok(scan) if may_pass && scan.end.is_some_and(|end| end.before.index >= last) => {}
-                Ok(scan) => files[at].body = Body::Scanned(Box::new(scan)),
+                Ok((scan, _))
+                    if may_pass && scan.end.is_some_and(|end| end.before.index >= last) => {}
+                Ok((scan, bad_blocks)) => {
+                    files[at].body = Body::Scanned(Box::new(scan));
+                    files[at].bad_blocks = bad_blocks;
+                }
                 Err(ScanError::Storage(error @ StorageError::Io { .. })) if may_pass => {
                     tracing::warn!(group = group.0, %error, "a file is still to be repaired");
                     files[at].hides_hole = true;

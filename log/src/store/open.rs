@@ -48,7 +48,8 @@ impl<S: Storage> Store<S> {
     ///
     /// # Errors
     ///
-    /// [`OpenError`]. Damage to groups' files is none: it is told by alarms and quarantine.
+    /// [`OpenError`]. Damage to groups' files is none: it is told by alarms and quarantine. So is
+    /// what cannot be read of them, up to [`StoreConfig::unreadable_bytes_max`].
     pub fn open(
         storage: S,
         pool: BufferPool,
@@ -77,7 +78,8 @@ impl<S: Storage> Store<S> {
         let align = check_config(&config, &storage, &pool)?;
         let mut io = Blocking::new(&mut storage);
         let (mut opened, mut found) = (Vec::new(), Vec::new());
-        read_groups(&mut io, directory, groups, |io, group, mut image| {
+        let bad = config.unreadable_bytes_max;
+        read_groups(&mut io, directory, groups, bad, |io, group, mut image| {
             let record = directory.records.get(&group).copied();
             let group = build_group(&image, record.unwrap_or_else(|| blank_record(group)));
             let mut described = describe(io, &group, &mut image)?;

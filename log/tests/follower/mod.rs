@@ -13,7 +13,8 @@ use std::time::Duration;
 use fastrand::Rng;
 use highwater_log::storage::{Faults, FaultyStorage, Keep, MemoryDisk, SECTOR};
 use highwater_log::{
-    Directory, Expected, GroupConfig, GroupId, OpenError, Recovered, SEGMENT_BYTES_MIN, StoreConfig,
+    Directory, Expected, GroupConfig, GroupId, OpenError, Recovered, SEGMENT_BYTES_MIN,
+    StoreConfig, UNREADABLE_BYTES,
 };
 use highwater_record::{BufferPool, Charge};
 
@@ -55,6 +56,11 @@ fn f16_nor_do_those_that_give_a_wrong_bit() {
     seeds(100).for_each(|seed| run(seed, 0, Errors::Bits));
 }
 
+#[test]
+fn f19_a_bad_sector_stops_no_start_and_hides_no_end() {
+    seeds(300).for_each(|seed| run(seed, 1 + 2 * u32::from(seed % 3 == 0), Errors::Sectors));
+}
+
 /// What goes wrong now and then, beside shortages. It leaves no mark on what is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Errors {
@@ -64,6 +70,8 @@ enum Errors {
     Reads,
     /// Reads succeed, with a wrong bit.
     Bits,
+    /// Instead of rot, a sector cannot be read: for good, or in one start.
+    Sectors,
 }
 
 impl Errors {
@@ -80,7 +88,7 @@ impl Errors {
         };
         let mut up_to = |rate: f64| rate / f64::from(1 << rng.u8(..8));
         match self {
-            Errors::None => {}
+            Errors::None | Errors::Sectors => {}
             Errors::Changes => {
                 faults.write_error = up_to(0.025);
                 faults.sync_error = up_to(0.05);
@@ -175,6 +183,7 @@ struct World {
     rng: Rng,
     disk: MemoryDisk,
     older: MemoryDisk,
+    errors: Errors,
     faults: Faults,
     pool: BufferPool,
     /// What others have taken of its budget.
@@ -207,6 +216,7 @@ impl World {
             config: config(),
             rng,
             disk,
+            errors,
             faults,
             files,
             rots_max,
@@ -229,6 +239,7 @@ impl World {
             shrink_bytes: 16 << rng.u8(10..14),
             scrub_bytes_per_second: rng.u64(..2) << 20,
             scrub_interval: Duration::from_secs(30),
+            unreadable_bytes_max: UNREADABLE_BYTES * u64::from(self.errors == Errors::Sectors),
             ..config()
         };
         // A start meets them too. Not wrong bits: one in the last write passes for a torn tail, as rot there does.
@@ -309,6 +320,9 @@ impl World {
                 }
             }
             Step::Crash => return self.crash(node),
+            Step::Rot | Step::Lose if self.errors == Errors::Sectors => {
+                return self.spoil_sector(node, which);
+            }
             Step::Rot => {
                 if let Some(path) = self.victim(&mut node, which, 0) {
                     self.rot(&path);
@@ -332,6 +346,9 @@ impl World {
         let replica = &mut self.replicas[which];
         node.store.drop_group(replica.group).unwrap();
         *replica = Replica::new(GroupId(replica.group.0 + 2));
+        if self.errors == Errors::Sectors {
+            replica.rots = self.rots_max - self.rots_left;
+        }
         node.create_with(replica.group, self.files);
     }
 
@@ -404,14 +421,55 @@ impl World {
             assert!(turn < TURNS_MAX, "its writes do not end");
             self.turn(node);
         }
-        let replica = &mut self.replicas[which];
-        let folder = format!("groups/{}/", replica.group);
-        let mut files = self.disk.files();
-        files.retain(|it| it.starts_with(&folder) && node.store.quarantined() == 0);
+        if node.store.quarantined() > 0 {
+            return None;
+        }
+        let files = self.files_of(which);
         let path = self.rng.choice(files.into_iter().skip(spared))?;
-        replica.rots += 1;
+        self.replicas[which].rots += 1;
         self.rots_left = left;
         Some(path)
+    }
+
+    /// Unlike rot, it may hit anything at any moment: also the last write, right after a crash.
+    fn spoil_sector(&mut self, node: Node, which: usize) -> Node {
+        if self.rots_left == 0 {
+            return node;
+        }
+        let node = self.rng.bool().then_some(node);
+        if node.is_none() {
+            self.end_life();
+        }
+        let files = self.files_of(which);
+        let newest = files.into_iter().rev().take(1 << self.rng.u8(..4));
+        let Some(path) = self.rng.choice(newest) else {
+            return node.unwrap_or_else(|| self.start());
+        };
+        let bytes = self.disk.contents(&path).unwrap();
+        let last = bytes.iter().rposition(|&it| it != 0).unwrap();
+        let at = match self.rng.u8(..8) {
+            0 => self.rng.usize(..2) * 4_096,
+            1 => self.rng.usize(..bytes.len()),
+            2 | 3 => last,
+            _ => self.rng.usize(..=last),
+        } as u64;
+        self.disk.set_bad_sector(&path, at, true).unwrap();
+        // A recycled file takes it to any group, also to a later one.
+        self.replicas.iter_mut().for_each(|it| it.rots += 1);
+        self.rots_left -= 1;
+        node.unwrap_or_else(|| {
+            let node = self.start();
+            // Unless the start has removed the file.
+            let _ = self.disk.set_bad_sector(&path, at, self.rng.bool());
+            node
+        })
+    }
+
+    fn files_of(&self, which: usize) -> Vec<String> {
+        let folder = format!("groups/{}/", self.replicas[which].group);
+        let mut files = self.disk.files();
+        files.retain(|it| it.starts_with(&folder));
+        files
     }
 
     /// A file is as it was at the last start, or cut short, or removed (F17, F18).

@@ -1,6 +1,7 @@
 //! Holes are filled with what other replicas have: to the last bit, or not at all. Here those of single
 //! entries; `begin`s, whole files, the scrubber and stopped directories in their modules.
 
+mod bad_sectors;
 mod begins;
 mod directories;
 mod fetches;

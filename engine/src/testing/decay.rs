@@ -84,6 +84,11 @@ impl Disk {
             }
         };
         let offset = u64::try_from(at).expect("files are small");
+        // A drive that notices refuses the sector instead (F19).
+        if rng.u8(..4) == 0 {
+            self.disk.set_bad_sector(&path, offset, true).ok()?;
+            return Some(format!("Bad sector in {path} block {block}"));
+        }
         self.disk.corrupt(&path, offset, &damaged).ok()?;
         Some(format!("{how:?} of {path} block {block}"))
     }

@@ -171,6 +171,7 @@ impl Disk {
                 replay_bytes_per_second: 1 << 20,
                 scrub_bytes_per_second: 1 << 20,
                 scrub_interval: Duration::from_secs(30),
+                unreadable_bytes_max: highwater_log::UNREADABLE_BYTES,
                 ..StoreConfig::default()
             };
             let pool = BufferPool::new(Budget::new(256 << 20), 4096);

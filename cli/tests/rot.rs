@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use cluster::{Cluster, Load, check_records, wait_for};
+use cluster::{Cluster, Load, check_records, say, wait_for};
 use highwater_client::{StartAt, TopicPartition};
 use serde_json::Value;
 
@@ -109,6 +109,34 @@ fn f27_a_sealed_file_that_is_cut_short_while_it_is_mapped_is_no_signal_and_no_ze
     let other = (victim + 1) % 3;
     let code = log_verify(&data(victim), Some(&data(other)));
     assert_eq!(code, Some(0), "node {victim} against node {other}");
+}
+
+#[test]
+fn f19_a_node_starts_with_a_file_that_it_cannot_read_and_rejoins() {
+    let traced = Command::new("strace").arg("true").output();
+    if !traced.is_ok_and(|it| it.status.success()) {
+        return say("no strace here: no read fails");
+    }
+    let mut cluster = Cluster::start(&["node.storage=portable"]);
+    let topic = cluster.create_topic("load", 1, &["segment.bytes=65536"]);
+    let load = Load::start(cluster.quic(), &topic, 1);
+    wait_for("records", || (load.count() > 1_000).then_some(()));
+    let acknowledged = load.finish();
+    let victim = cluster.node(VICTIM);
+    let file = victim.data().join("groups/1/0000000001.log");
+    let file = wait_for("its first file", || file.canonicalize().ok());
+    victim.stop();
+    let strace = "strace -Df -o /dev/null -e trace=pread64 -e inject=pread64:error=EIO -P";
+    victim.run_under(&strace.split(' ').chain(file.to_str()).collect::<Vec<_>>());
+    victim.start();
+    victim.wait_until_logged("the disk cannot read a block");
+    wait_for("it to rejoin without that file", || {
+        (!file.exists() && cluster.counters()[VICTIM]["quarantined"] == 0).then_some(())
+    });
+    check_records(&cluster.client(), &topic, &acknowledged);
+    cluster.verify_stopped();
+    let [own, other] = [VICTIM, 0].map(|node| cluster.nodes()[node].data());
+    assert_eq!(log_verify(&own, Some(&other)), Some(0));
 }
 
 /// Cuts the first sealed file of each partition to half its length; how many.

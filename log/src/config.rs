@@ -79,8 +79,9 @@ pub struct StoreConfig {
     pub scrub_bytes_per_second: u64,
     /// How long a pass over all sealed files takes at least: the next begins no sooner.
     pub scrub_interval: Duration,
-    /// How many bytes of groups' files the disk may refuse at a start. They count as damage; with more the start
-    /// fails. Leave it at 0 where no peers can end a quarantine, which outlasts a disk that recovers.
+    /// How many bytes of groups' files the disk may refuse at a start. They count as damage; with more, or in a sealed
+    /// file that has to be replayed, the start fails.
+    /// Leave it at 0 where no peers can end a quarantine, which outlasts a disk that recovers.
     pub unreadable_bytes_max: u64,
 }
 

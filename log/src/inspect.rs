@@ -163,7 +163,8 @@ impl<S: Storage> Inspector<S> {
     ///
     /// # Errors
     ///
-    /// [`OpenError`] if more than [`UNREADABLE_BYTES`] cannot be read, or a newer program wrote them. Damage is none.
+    /// [`OpenError`] if more than [`UNREADABLE_BYTES`] cannot be read, of what a start reads or of sealed files, or if
+    /// a newer program wrote them. Damage is none.
     pub fn verify(&mut self, group: GroupId) -> Result<GroupReport, OpenError> {
         let mut bad_bytes = UNREADABLE_BYTES;
         let mut image = self.read(group, bad_bytes)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_record::{Buffer, BufferPool};
 
-use crate::config::{JOURNAL_HALF_BYTES, StoreConfig, UNREADABLE_BYTES};
+use crate::config::{JOURNAL_HALF_BYTES, StoreConfig};
 use crate::directory::{Directory, Expected};
 use crate::entry::Entry;
 use crate::error::OpenError;
@@ -70,7 +70,6 @@ pub fn mend<S: Storage, D: Storage>(
     }
     let config = StoreConfig {
         scrub_bytes_per_second: u64::MAX,
-        unreadable_bytes_max: UNREADABLE_BYTES,
         ..StoreConfig::default()
     };
     let groups = directory.groups();

@@ -556,7 +556,7 @@ impl<'a> Creation<'a> {
         if self.topics >= TOPICS_MAX {
             return limit(format!("a cluster has at most {TOPICS_MAX} topics"));
         }
-        if self.state.groups.len() + self.partitions + partitions > PARTITIONS_MAX {
+        if self.state.partitions + self.partitions + partitions > PARTITIONS_MAX {
             return limit(format!("a cluster has at most {PARTITIONS_MAX} partitions"));
         }
         Ok(())

@@ -124,8 +124,10 @@ impl Controller {
             if Some(place.replicas.len()) != replication {
                 return Err(wrong("partitions of different replication"));
             }
-            let partition = (topic.name.clone(), number);
-            if self.groups.insert(place.group, partition).is_some() {
+            if place.group.0.checked_sub(number) != Some(topic.partitions[0].group.0) {
+                return Err(wrong("groups out of order"));
+            }
+            if self.partition_of(place.group).is_some() {
                 return Err(wrong("a group of two partitions"));
             }
         }

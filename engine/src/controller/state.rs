@@ -131,8 +131,10 @@ pub struct Controller {
     pub(super) topics: BTreeMap<TopicName, Topic>,
     /// Of the same topics.
     pub(super) names: BTreeMap<TopicId, TopicName>,
-    /// Of their partitions.
-    pub(super) groups: BTreeMap<GroupId, (TopicName, u32)>,
+    /// Of their first partitions. The groups of the others follow, one by one.
+    pub(super) first_groups: BTreeMap<GroupId, TopicName>,
+    /// How many partitions they have.
+    pub(super) partitions: usize,
     /// What those put on each node. Counted anew, a new topic would cost as much as all before it.
     pub(super) loads: Loads,
     /// How many groups were ever made, the controller's own not counted: the highest number of
@@ -192,13 +194,16 @@ impl Controller {
     /// Which partition a group is.
     #[must_use]
     pub fn partition_of(&self, group: GroupId) -> Option<(&TopicName, u32)> {
-        let (name, partition) = self.groups.get(&group)?;
-        Some((name, *partition))
+        let (first, name) = self.first_groups.range(..=group).next_back()?;
+        let number = u32::try_from(group.0 - first.0).ok()?;
+        let last = self.topics[name].partitions().last()?;
+        (group <= last.group).then_some((name, number))
     }
 
     /// Every partition's group, ascending.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> {
-        self.groups.keys().copied()
+        let topics = self.first_groups.values().map(|name| &self.topics[name]);
+        topics.flat_map(Topic::partitions).map(|place| place.group)
     }
 
     /// The number that the next group gets. What is below and not [there](Self::groups) was
@@ -287,7 +292,7 @@ impl Controller {
         if replication.is_none_or(|replicas| replicas == 0) {
             return Err("a topic without partitions or replicas");
         }
-        for (number, place) in (0..).zip(&record.partitions) {
+        for place in &record.partitions {
             if place.group != self.next_group() {
                 return Err("groups out of order");
             }
@@ -295,8 +300,6 @@ impl Controller {
                 return Err("partitions of different replication");
             }
             self.groups_made += 1;
-            self.groups
-                .insert(place.group, (record.name.clone(), number));
         }
         self.index_topic(record.clone());
         Ok(Change::TopicCreated(record.name))
@@ -306,6 +309,9 @@ impl Controller {
         for place in &record.partitions {
             self.loads.add(&place.replicas);
         }
+        self.partitions += record.partitions.len();
+        self.first_groups
+            .insert(record.partitions[0].group, record.name.clone());
         self.names.insert(record.id, record.name.clone());
         self.topics.insert(record.name.clone(), Topic { record });
     }
@@ -313,8 +319,9 @@ impl Controller {
     pub(super) fn delete(&mut self, id: TopicId) -> Option<Topic> {
         let name = self.names.remove(&id)?;
         let topic = self.topics.remove(&name).expect("names are of topics");
+        self.partitions -= topic.partitions().len();
+        self.first_groups.remove(&topic.partitions()[0].group);
         for place in topic.partitions() {
-            self.groups.remove(&place.group);
             self.loads.remove(&place.replicas);
         }
         Some(topic)

@@ -624,6 +624,51 @@ fn what_contradicts_the_state_stops_the_node() {
     ));
 }
 
+#[test]
+fn a_group_is_of_its_topic_and_of_none_beside_it() {
+    let mut cluster = Cluster::of(3);
+    for command in [
+        creation("c", 2),
+        creation("b", 2),
+        creation("a", 2),
+        deletion("b"),
+    ] {
+        cluster.run(&command);
+    }
+    let state = &cluster.state;
+    let of = |group| {
+        let (name, number) = state.partition_of(GroupId(group))?;
+        Some(format!("{group}: {name}-{number}"))
+    };
+    let found: Vec<_> = (0..9).filter_map(of).collect();
+    assert_eq!(found, ["1: c-0", "2: c-1", "5: a-0", "6: a-1"]);
+    assert!(state.groups().eq([1, 2, 5, 6].map(GroupId)));
+    assert_eq!(state.partitions, 4);
+}
+
+#[test]
+fn a_topic_is_restored_only_with_groups_of_its_own_in_a_row() {
+    let mut cluster = Cluster::of(3);
+    for name in ["a", "b", "c"] {
+        cluster.run(&creation(name, 2));
+    }
+    let mut record = cluster.state.topic("b").unwrap().record.clone();
+    cluster.run(&deletion("b"));
+    let wrong = |what| Err(ControllerSnapshotError::Contradiction(what));
+    for (groups, expected) in [
+        ([2, 3], wrong("a group of two partitions")),
+        ([4, 5], wrong("a group of two partitions")),
+        ([3, 3], wrong("groups out of order")),
+        ([4, 3], wrong("groups out of order")),
+        ([3, 4], Ok(())),
+    ] {
+        for (place, group) in record.partitions.iter_mut().zip(groups) {
+            place.group = GroupId(group);
+        }
+        assert_eq!(cluster.state.restore_topic(record.clone()), expected);
+    }
+}
+
 fn creation(name: &str, partitions: i32) -> Command {
     Command::CreateTopics {
         topics: vec![topic(name, partitions, -1)],

@@ -63,7 +63,9 @@ pub(crate) struct Group {
     pub(crate) epochs: Epochs,
     pub(crate) marks: Marks,
     pub(crate) cache: EntryCache,
-    /// Whether the store will look if the group is still used.
+    /// Whether it was used since it shrank last, so that the store will look for a short pause.
+    pub(crate) is_shrinking: bool,
+    /// Whether it has shrunk since it expired last, so that the store will look for a long one.
     pub(crate) is_expiring: bool,
     /// Bytes of entries that are not synced.
     pub(crate) unsynced_bytes: usize,
@@ -161,6 +163,7 @@ impl Group {
             epochs: Epochs::default(),
             marks: Marks::new(Position::ZERO),
             cache: EntryCache::default(),
+            is_shrinking: false,
             is_expiring: false,
             unsynced_bytes: 0,
             segments: Vec::new(),

@@ -75,13 +75,13 @@ fn first_file(disk: &MemoryDisk) -> String {
 }
 
 #[test]
-fn who_writes_every_other_second_reads_once_a_minute() {
+fn who_writes_every_other_second_reads_only_the_first_time() {
     let mut node = idle_among_many(MemoryStorage::new(&disk()), pool());
     for _ in 0..80 {
         write(&mut node, 100);
         pass(&mut node, 2);
     }
-    assert_eq!(node.store.counters().last_block_reads, 3);
+    assert_eq!(node.store.counters().last_block_reads, 1);
 }
 
 #[test]

@@ -230,7 +230,7 @@ fn a_group_leaves_the_cache_when_it_is_neither_read_nor_written() {
         node.read(GROUP, node.last(GROUP).index.0, 1).unwrap();
         assert!(is_held_after(&mut node, most), "it was read");
         let left = node.store.next_deadline().unwrap() - node.now;
-        assert!(left <= CACHE_IDLE - most);
+        assert!(left <= CACHE_IDLE - most + CACHE_IDLE / 600);
         assert!(!is_held_after(&mut node, left), "round {round}");
         assert_eq!(node.store.next_deadline(), None);
         assert_eq!(node.read(GROUP, 1, 1).unwrap()[0].body.len(), 1_000);
@@ -314,6 +314,34 @@ fn among_many_an_idle_group_without_a_consumer_keeps_only_what_is_not_committed(
         node.settle();
         node.read(GROUP, 1, 1).unwrap();
         assert_eq!([1, 2].map(|it| outlasts_a_pause(&mut node, it)), kept);
+    }
+}
+
+#[test]
+fn a_group_shrinks_in_each_of_its_pauses() {
+    let mut node = node_with_groups(100);
+    for index in 1..100 {
+        write_committed(&mut node, GROUP, 1_000);
+        node.events.clear();
+        assert!(!outlasts_a_pause(&mut node, index), "entry {index}");
+        let is_idle = |it: &Event| matches!(it, Event::Idle { group: GROUP });
+        assert!(node.events.iter().any(is_idle), "after entry {index}");
+    }
+}
+
+#[test]
+fn groups_that_fall_idle_one_after_the_other_do_not_each_wake_the_store() {
+    let mut node = node_with_groups(100);
+    for nth in 0..100 {
+        write_committed(&mut node, GroupId(GROUP.0 + nth), 100);
+        node.now += Duration::from_millis(1);
+    }
+    let mut wakes = 0;
+    while let Some(due) = node.store.next_deadline() {
+        node.now = node.now.max(due);
+        node.settle();
+        wakes += 1;
+        assert!(wakes < 20);
     }
 }
 

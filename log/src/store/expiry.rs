@@ -1,12 +1,13 @@
 //! A group that nobody uses gives its memory back, even if no other needs it: else a store would hold
 //! a full cache for as long as it lives, after one busy second, and the queues of every group that was ever used.
 //!
-//! That takes two steps. Soon it *shrinks*, and so does its owner: small pieces of the heap never go back to the
-//! system, so they have to be free before the next groups are busy. Much later it *expires*, and leaves the cache.
-//! Among many groups, one that no consumer reads leaves it with the first step: its entries are such pieces, too.
-//! One that is used in between does not shrink again before it would have expired.
+//! That takes two steps. In each pause it soon *shrinks*, and so does its owner: a page of the heap goes back to the
+//! system only with the last piece in it, so those have to be free before the next groups are busy. Much later it
+//! *expires*, and leaves the cache. Among many groups, one that no consumer reads leaves it with the first step: its
+//! entries are such pieces, too. So is its last block, but that takes a read to get back: a group that is written
+//! again keeps it until it expires.
 //!
-//! Reads and writes only note their time. A group is looked at when its next step would be due had there been none
+//! Reads and writes only note their time. A group is looked at when a step would be due had there been none
 //! since the last look, and one that has expired not at all.
 
 use std::collections::BTreeSet;
@@ -24,6 +25,9 @@ const LOOKS_PER_FLUSH_MAX: usize = 256;
 /// After what part of the time that it takes to expire a group shrinks: a second of a minute.
 const SHRINK_DIVISOR: u32 = 60;
 
+/// By what part of that time a look may be late. It is not worth waking up for one group.
+const SLACK_DIVISOR: u32 = 10 * SHRINK_DIVISOR;
+
 /// While a block for each group is no more than this part of a store's share of the tail cache, all keep their
 /// [last one](crate::group::last_block): so little memory is not worth a read before a write.
 const LAST_BLOCKS_DIVISOR: usize = 16;
@@ -31,13 +35,19 @@ const LAST_BLOCKS_DIVISOR: usize = 16;
 /// How many of the tail's writes may be looked through for each group that has left the cache.
 const SWEPT_PER_GROUP: usize = 32;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Shrink,
+    Expire,
+}
+
 /// Groups that have been used since they expired last.
 #[derive(Debug)]
 pub(super) struct Expiring {
     /// [`StoreConfig::tail_cache_idle`](crate::StoreConfig::tail_cache_idle).
     after: Option<Duration>,
-    /// When to look at which.
-    looks: BTreeSet<(Duration, GroupId)>,
+    /// When to look at which, and what for. Once for each step at most.
+    looks: BTreeSet<(Duration, GroupId, Step)>,
     /// How many have left the cache since the last [sweep](Store::sweep_tail).
     left: usize,
 }
@@ -54,14 +64,21 @@ impl Expiring {
     /// A group is read or written.
     pub(super) fn watch(&mut self, group: &mut Group, now: Duration) {
         if let Some(after) = self.after
-            && !std::mem::replace(&mut group.is_expiring, true)
+            && !std::mem::replace(&mut group.is_shrinking, true)
         {
-            self.looks.insert((now + after / SHRINK_DIVISOR, group.id));
+            let at = now + after / SHRINK_DIVISOR;
+            self.looks.insert((at, group.id, Step::Shrink));
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.looks.first().map(|&(at, _)| at)
+        let (at, ..) = self.looks.first()?;
+        Some(at.saturating_add(self.after? / SLACK_DIVISOR))
+    }
+
+    fn take_due(&mut self, now: Duration) -> Option<(GroupId, Step)> {
+        self.looks.first().filter(|(at, ..)| *at <= now)?;
+        self.looks.pop_first().map(|(_, group, step)| (group, step))
     }
 }
 
@@ -71,12 +88,11 @@ impl<S: Storage> Store<S> {
             return;
         };
         for _ in 0..LOOKS_PER_FLUSH_MAX {
-            if self.expiring.deadline().is_none_or(|at| at > self.now) {
+            let Some((group, step)) = self.expiring.take_due(self.now) else {
                 return;
-            }
-            let (_, group) = self.expiring.looks.pop_first().expect("one is due");
-            if let Some(next) = self.look_at_use(group, after) {
-                self.expiring.looks.insert((next, group));
+            };
+            if let Some((at, next)) = self.look_at_use(group, step, after) {
+                self.expiring.looks.insert((at, group, next));
             }
             let is_worth_it = self.expiring.left * SWEPT_PER_GROUP > self.tail.writes();
             if is_worth_it || self.expiring.looks.is_empty() {
@@ -94,32 +110,46 @@ impl<S: Storage> Store<S> {
         });
     }
 
-    /// Takes the steps that are due, and gives the time of the next.
-    fn look_at_use(&mut self, group: GroupId, after: Duration) -> Option<Duration> {
+    /// Takes a step if it is due, and gives the look that follows from this one.
+    fn look_at_use(
+        &mut self,
+        group: GroupId,
+        step: Step,
+        after: Duration,
+    ) -> Option<(Duration, Step)> {
         let are_many =
             self.groups.len() > self.tail.even_share() / LAST_BLOCKS_DIVISOR / self.align;
         let state = self.groups.get_mut(&group)?;
         let used_at = state.idle_since.max(state.read_at.unwrap_or_default());
-        let shrinks_at = used_at + after / SHRINK_DIVISOR;
-        if self.now < shrinks_at {
-            return Some(shrinks_at);
-        }
         let expires_at = used_at.saturating_add(after);
-        state.is_expiring = self.now < expires_at;
+        let due = match step {
+            Step::Shrink => used_at + after / SHRINK_DIVISOR,
+            Step::Expire => expires_at,
+        };
+        if self.now < due {
+            return Some((due, step));
+        }
+        let is_first_pause = step == Step::Shrink && !state.is_expiring;
         let first_cached = state.cache.first();
-        if !state.is_expiring {
-            state.has_consumer = false;
-            state.cache.evict_through(state.synced);
-        } else if are_many && !state.has_consumer {
-            // What is not committed has yet to be sent to somebody.
-            state.cache.evict_through(state.synced.min(state.commit));
+        match step {
+            Step::Shrink => {
+                (state.is_shrinking, state.is_expiring) = (false, true);
+                if are_many && !state.has_consumer {
+                    // What is not committed has yet to be sent to somebody.
+                    state.cache.evict_through(state.synced.min(state.commit));
+                }
+            }
+            Step::Expire => {
+                (state.is_expiring, state.has_consumer) = (false, false);
+                state.cache.evict_through(state.synced);
+            }
         }
         self.expiring.left += usize::from(state.cache.first() != first_cached);
-        if are_many {
+        if are_many && (is_first_pause || step == Step::Expire) {
             state.release_last_block();
         }
         state.shrink();
         self.events.push(Event::Idle { group });
-        state.is_expiring.then_some(expires_at)
+        is_first_pause.then_some((expires_at, Step::Expire))
     }
 }

@@ -4,9 +4,10 @@
     scale.py --dir /var/lib
 
 Makes topics of a thousand partitions with three replicas each on three nodes of this machine, until
-there are as many as --partitions says. Prints how long that takes, and what they need while nobody
+there are as many as --partitions says. Prints how long that takes, and what all three need while nobody
 writes to them; the same once nearly all have been written to, and so have a leader, and again
-three minutes later; and how long it takes until as many are led again when a node is killed.
+three minutes later; and how long it takes until as many are led again when a node is killed. Memory is
+held against three nodes of the same age without partitions: new nodes have buffers that they give back later.
 Then fills one partition on as many nodes as --replicas says with --gigabytes, kills them, and prints how long a
 reader waits for the first record after the next start; and the same after a stop in order, five times each.
 Servers and folders are gone when it ends, also by Ctrl-C.
@@ -51,6 +52,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--partitions", type=int, default=10_000, help="a multiple of 1,000, or 0 [10000]")
     parser.add_argument("--at-once", action="store_true", help="write to all topics at the same time, not in turn")
+    parser.add_argument("--twice", action="store_true", help="write to all topics, and then to all of them again")
     parser.add_argument("--gigabytes", type=int, default=20, help="of one partition, or 0 [20]")
     parser.add_argument("--replicas", type=int, choices=[1, 3], default=1, help="of that one; each takes as much room [1]")
     parser.add_argument("--binary", type=pathlib.Path, default=ROOT / "target/release/highwater")
@@ -105,33 +107,33 @@ def own_bytes(pids: list[int]) -> int:
     return total
 
 
-def idle(there: HighwaterSite, memory_before: int) -> str:
+def idle(there: HighwaterSite, empty: HighwaterSite) -> str:
     time.sleep(SETTLE_S)
     pids = there.servers.pids
     spent = cpu_seconds(pids)
     time.sleep(IDLE_S)
     spent = cpu_seconds(pids) - spent
-    memory = (own_bytes(pids) - memory_before) / 1e6
-    return f"{spent / IDLE_S:.1%} of a core, {memory:.0f} MB more memory, all three nodes"
+    memory, without = own_bytes(pids) / 1e6, own_bytes(empty.servers.pids) / 1e6
+    return f"{spent / IDLE_S:.1%} of a core, {memory - without:.0f} MB more than the {without:.0f} of empty nodes"
 
 
 def many_partitions(options: argparse.Namespace) -> Iterator[str]:
     topics = [f"many-{number}" for number in range(options.partitions // PARTITIONS_OF_A_TOPIC)]
-    with site(options, nodes=3) as there:
+    with site(options, nodes=3) as there, site(options, nodes=3) as empty:
         time.sleep(SETTLE_S)
-        memory = own_bytes(there.servers.pids)
         begun = time.monotonic()
         for topic in topics:
             ask(there, "topic", "create", topic, "--partitions", PARTITIONS_OF_A_TOPIC)
         yield f"{options.partitions:,} partitions made: {time.monotonic() - begun:.1f} s"
-        yield f"never written to: {idle(there, memory)}"
+        yield f"never written to: {idle(there, empty)}"
 
+        written = 2 * topics if options.twice else topics
         with ThreadPoolExecutor(len(topics) if options.at_once else 1) as writers:
-            list(writers.map(lambda topic: ask(there, "bench", "produce", "--topic", topic, *WAKING), topics))
+            list(writers.map(lambda topic: ask(there, "bench", "produce", "--topic", topic, *WAKING), written))
         led = metric(there.metrics, "leaders")
-        yield f"{led:,} led: {idle(there, memory)}"
+        yield f"{led:,} led: {idle(there, empty)}"
         time.sleep(RELEASE_S - SETTLE_S - IDLE_S)
-        yield f"{RELEASE_S} s later: {idle(there, memory)}"
+        yield f"{RELEASE_S} s later: {idle(there, empty)}"
 
         killed = there.servers.all[0].process
         killed.kill()

@@ -15,7 +15,7 @@ use cluster::{
     Cluster, Load, Node, PATIENCE, anonymous_kib, check_records, describe, open_files, say,
     wait_for, watch_memory,
 };
-use highwater_client::{NewTopic, TopicName, blocking};
+use highwater_client::{NewTopic, Record, TopicName, blocking};
 use highwater_protocol::messages::StrBytes;
 use highwater_protocol::{
     Acks, Call, ErrorCode, FetchPartition, FetchRequest, FetchTopic, LENGTH_BYTES,
@@ -367,6 +367,37 @@ fn f24_connections_leave_files_to_the_log() {
     cluster.wait_until_whole(&client, &topic);
     node.wait_until_logged("ulimit -n");
     drop(idle);
+}
+
+#[test]
+fn f24_more_partitions_than_files_are_written_and_leave_some_to_clients() {
+    const PARTITIONS: u32 = 2 * FILES as u32;
+    let _alone = alone();
+    let mut cluster = Cluster::init(1, &["node.shards=2"]);
+    let limited = format!("ulimit -n {FILES}; exec \"$0\" \"$@\"");
+    cluster.node(0).run_under(&["sh", "-c", &limited]);
+    cluster.start_all();
+    let topic = cluster.create_topic("many", PARTITIONS, &[]);
+    for _life in 0..2 {
+        let client = blocking::Client::connect(cluster.tcp()).unwrap();
+        let producer = client.producer(|it| it);
+        let send = |partition| {
+            let record = Record::new(&topic).partition(partition);
+            producer.send(record.value("x")).unwrap()
+        };
+        for _ in 0..2 {
+            for delivery in (0..PARTITIONS).map(send).collect::<Vec<_>>() {
+                client.wait(delivery).unwrap();
+            }
+        }
+        assert!(cluster.node(0).metric("files_reopened_total") > 0);
+        assert!(open_files(cluster.node(0).pid()) < FILES / 2);
+        cluster.kill_all();
+        cluster.start_all();
+    }
+    let read = cluster.highwater(&["consume", "many"]);
+    let records = String::from_utf8(read.stdout).unwrap().lines().count();
+    assert_eq!(records, 4 * PARTITIONS as usize);
 }
 
 #[test]

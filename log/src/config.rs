@@ -1,6 +1,6 @@
 //! Settings, and the limits that are no settings.
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
 /// The largest body of a frame, in bytes: a base with the largest state and its epochs.
@@ -42,7 +42,8 @@ pub struct StoreConfig {
     pub tail_cache_bytes: usize,
     /// After how long without a read or a write a group's synced entries leave memory; `None`: only when
     /// others need the room. After a sixtieth of that it is [idle](crate::Event::Idle); among thousands of groups its
-    /// committed entries leave then, unless it was [read in turn](crate::Store::read_in_turn).
+    /// committed entries leave then, unless it was [read in turn](crate::Store::read_in_turn), and after the whole of
+    /// that time it closes its files.
     pub tail_cache_idle: Option<Duration>,
     /// From how many bytes on the disk takes a body from where it lies in memory, if it can. Smaller ones
     /// are copied, one behind the other: their ends and the zeros before them would be too much of them.
@@ -60,8 +61,10 @@ pub struct StoreConfig {
     /// How much may be [read in turn](crate::Store::read_in_turn) in a second however long writes queue,
     /// in bytes, beside four times what is written.
     pub replay_bytes_per_second: u64,
-    /// Mappings and open sealed files kept at most, each. A mapping of 16 MiB or more holds a descriptor, too.
+    /// Mappings and open files kept at most for reads, each. A mapping of 16 MiB or more holds a descriptor, too.
     pub open_files_max: usize,
+    /// How many groups have the files open that they write, as a rule one or two each. More take turns.
+    pub open_groups_max: NonZeroUsize,
     /// How soon the synced position of a group that fell idle is pushed to the journal. Pushes are half of
     /// that apart at least, so one may come later by as much.
     pub idle_push: Duration,
@@ -98,6 +101,7 @@ impl Default for StoreConfig {
             map_sealed: false,
             replay_bytes_per_second: 128 << 20,
             open_files_max: 4_096,
+            open_groups_max: const { NonZeroUsize::new(24_576).unwrap() },
             idle_push: Duration::from_millis(50),
             recycle_bytes: 0,
             shrink_bytes: crate::storage::folio_bytes_max(),

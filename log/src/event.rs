@@ -163,6 +163,8 @@ pub struct Counters {
     pub spaced_reads: u64,
     /// How often the last block of a file was read back, for the first write of a group that was idle among many.
     pub last_block_reads: u64,
+    /// Files that were opened again to be written: see [`open_groups_max`](crate::StoreConfig::open_groups_max).
+    pub files_reopened: u64,
     /// Files begun.
     pub files_begun: u64,
     /// How often a file was made longer, instead of being left for the next.

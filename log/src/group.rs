@@ -5,6 +5,7 @@ pub(crate) mod cache;
 mod chores;
 mod cut;
 mod damage;
+pub(crate) mod descriptors;
 pub(crate) mod epochs;
 pub(crate) mod gathered;
 pub(crate) mod last_block;
@@ -33,6 +34,7 @@ use crate::store::tail::Shared;
 use cache::EntryCache;
 use chores::Chores;
 use damage::KnownDamage;
+use descriptors::Permit;
 use epochs::Epochs;
 use last_block::LastBlock;
 use marks::Marks;
@@ -75,6 +77,7 @@ pub(crate) struct Group {
     pub(crate) base_state: Buffer,
     /// The file that is being written.
     pub(crate) active: Option<Box<Active>>,
+    pub(crate) permit: Permit,
     /// The number of the next file to be made.
     pub(crate) next_sequence: Sequence,
     /// The next file in the making.
@@ -113,13 +116,14 @@ pub(crate) struct Group {
 
 // A node has thousands: what an idle one has no use for belongs into an `OnDemand`.
 #[cfg(test)]
-const _: () = assert!(size_of::<Group>() <= 640);
+const _: () = assert!(size_of::<Group>() <= 648);
 
 /// The file that a group is writing.
 #[derive(Debug)]
 pub(crate) struct Active {
     pub(crate) sequence: Sequence,
-    pub(crate) file: FileId,
+    /// Nothing while its group has no [`Permit`].
+    pub(crate) file: Option<FileId>,
     pub(crate) salt: u64,
     /// Up to where frames go, in bytes: its length, unless it [is longer](Active::is_longer).
     pub(crate) len: u64,
@@ -136,6 +140,13 @@ pub(crate) struct Active {
     pub(crate) writes: u64,
     /// When it was begun.
     pub(crate) begun_at: Duration,
+}
+
+impl Active {
+    /// Of a group whose permit [is ready](Permit::is_ready).
+    pub(crate) fn open_file(&self) -> FileId {
+        self.file.expect("its group has its files open")
+    }
 }
 
 impl Group {
@@ -169,6 +180,7 @@ impl Group {
             segments: Vec::new(),
             base_state: Buffer::new(),
             active: None,
+            permit: Permit::None,
             next_sequence: Sequence::FIRST,
             preparing: Preparing::Idle,
             waits_since: None,

@@ -304,7 +304,8 @@ const ZEROED_FOR_EACH: u64 = 2;
 /// A file that is ready to be begun.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Prepared {
-    pub(crate) file: FileId,
+    /// Nothing while its group has no [permit](crate::group::descriptors::Permit).
+    pub(crate) file: Option<FileId>,
     pub(crate) identity: FileIdentity,
     /// Up to where frames go, in bytes. What lies behind is left to its footer.
     pub(crate) end: u64,
@@ -334,7 +335,7 @@ impl Prepared {
             false => identity.size,
         };
         Prepared {
-            file,
+            file: Some(file),
             identity,
             end: identity.size.min(making.end_max),
             zeroed,

@@ -5,6 +5,7 @@ mod append;
 mod bookmarks;
 mod closing;
 pub(crate) mod commons;
+pub(crate) mod descriptors;
 mod expiry;
 mod files;
 mod growth;
@@ -45,6 +46,7 @@ use crate::recovery::driver::Owner;
 use crate::storage::{Completion, FileId, Op, Output, Storage, StorageError, Token};
 use bookmarks::Bookmarks;
 use commons::Commons;
+use descriptors::Permits;
 use expiry::Expiring;
 use pace::Spaced;
 use readers::Readers;
@@ -118,9 +120,10 @@ pub struct Store<S> {
     scrub: Scrub,
     tail: Tail,
     expiring: Expiring,
+    permits: Permits,
     /// Counts reads, to find the file that was read least recently.
     read_clock: u64,
-    /// No more sealed files than this are open or mapped.
+    /// No more files than this are open or mapped for reads alone.
     open_files_at_most: usize,
     room: Room,
     writes_in_flight: u32,
@@ -227,6 +230,8 @@ enum Action {
     Journal(usize),
     /// A step in the making of a group's next file.
     Prepare(GroupId, files::PrepareStep),
+    /// A file that a group writes, or will, is opened again.
+    Reopen(GroupId, Sequence),
     /// The file that a group writes is made longer.
     Grow(GroupId),
     /// The last block of the file that a group writes, or wrote when that was asked for.
@@ -479,9 +484,13 @@ impl<S: Storage> Store<S> {
         self.drive_scrub();
         self.unlink_next();
         self.watch_room();
+        // Before those who have just written begin again.
+        self.grant_permits();
         self.start_due_writes();
-        while let Some(group) = self.dirty.pop_first() {
-            self.drive(group);
+        while !self.dirty.is_empty() || self.grant_permits() {
+            if let Some(group) = self.dirty.pop_first() {
+                self.drive(group);
+            }
         }
         self.write_journal();
         self.start_due_reads();
@@ -635,6 +644,7 @@ impl<S: Storage> Store<S> {
             } => self.write_completed(group, begun, bytes, result),
             Action::Journal(copy) => self.journal_completed(copy, result),
             Action::Prepare(group, step) => self.prepare_completed(group, step, result),
+            Action::Reopen(group, sequence) => self.reopen_completed(group, sequence, result),
             Action::Grow(group) => self.growth_completed(group, result),
             Action::LastBlock(group, file) => self.last_block_completed(group, file, result),
             Action::Zero(group) => self.zero_completed(group, result),

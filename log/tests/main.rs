@@ -11,6 +11,7 @@ mod crash;
 mod crash_images;
 mod crash_table;
 mod cuts;
+mod descriptors;
 mod follower;
 mod forgery;
 mod growth;

@@ -141,6 +141,8 @@ node_counters! {
     counter spaced_reads;
     /// How often the last block of a log file was read back, for the first write of a group that was idle among many.
     counter last_block_reads;
+    /// Log files opened again to be written. Where that goes on, the process should be allowed more open files.
+    counter files_reopened;
     /// Log files begun.
     counter files_begun;
     /// How often a group had something to write and no log file to write it to yet.
@@ -361,6 +363,7 @@ impl NodeCounters {
         self.spaced_reads += log.spaced_reads;
         self.files_begun += log.files_begun;
         self.last_block_reads += log.last_block_reads;
+        self.files_reopened += log.files_reopened;
         self.file_waits += log.file_waits;
         self.file_wait_micros += u64::try_from(log.file_wait.as_micros()).unwrap_or(u64::MAX);
         self.zeroed_bytes += log.zeroed_bytes;

@@ -265,15 +265,19 @@ pub(crate) fn start(config: Config) -> Result<Running, StartError> {
     Ok(Running { common, threads })
 }
 
-/// What part of the files that the process may open clients take at most. The others are for the logs,
-/// which take some for each partition, however many there will be, and for the peers.
+/// What part of the files that the process may open clients take at most. The others are for the logs
+/// and the peers.
 const CLIENTS_FILES_DIVISOR: usize = 2;
 
+fn connections_max(files: usize, configured: u32) -> usize {
+    (configured as usize).min(files / CLIENTS_FILES_DIVISOR)
+}
+
 fn admission_limits(config: &Config) -> AdmissionLimits {
-    let configured = config.limits.connections as usize;
+    let configured = config.limits.connections;
     let files = open_files_max();
-    let connections_max = configured.min(files / CLIENTS_FILES_DIVISOR);
-    if connections_max < configured {
+    let connections_max = connections_max(files, configured);
+    if connections_max < configured as usize {
         tracing::warn!(
             connections_max,
             configured,
@@ -292,6 +296,16 @@ fn admission_limits(config: &Config) -> AdmissionLimits {
 fn sealed_files_max(files: usize, shards: u16) -> usize {
     let of_process = StoreConfig::default().open_files_max.min(files / 8);
     (of_process / usize::from(shards)).max(1)
+}
+
+/// How many of a shard's groups have the files open that they write, where the process may open `files`. Each may take
+/// two, of what clients and readers leave; a fifth of that is for peers, and to make, seal and sync files with.
+fn open_groups_max(files: usize, connections: u32, shards: u16) -> NonZeroUsize {
+    let taken = connections_max(files, connections) + 2 * sealed_files_max(files, 1);
+    let left = files.saturating_sub(taken);
+    let of_shard = NonZeroUsize::new(left / 5 * 2 / usize::from(shards));
+    let of_shard = of_shard.unwrap_or(NonZeroUsize::MIN);
+    of_shard.min(StoreConfig::default().open_groups_max)
 }
 
 fn open_files_max() -> usize {
@@ -644,6 +658,7 @@ fn open_store(
         tail_cache_idle: config.limits.release_after(),
         map_sealed: config.node.map_sealed,
         open_files_max: sealed_files_max(open_files_max(), shards),
+        open_groups_max: open_groups_max(open_files_max(), config.limits.connections, shards),
         replay_bytes_per_second: config.node.replay_bytes_per_second,
         recycle_bytes: config.node.recycle_bytes,
         scrub_bytes_per_second: config
@@ -842,4 +857,20 @@ fn node_identity(directory: &Directory) -> Result<NodeIdentity, StartError> {
         node: node_id(identity.node.0)?,
         incarnation: Incarnation::from_bytes(identity.incarnation.0),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_get_the_descriptors_that_clients_and_readers_leave() {
+        let groups = |files, connections, shards| open_groups_max(files, connections, shards).get();
+        assert_eq!(groups(1_024, 10_000, 1), 102);
+        assert_eq!(groups(20_000, 10_000, 4), 500);
+        assert_eq!(groups(20_000, 1_000, 1), 5_600);
+        assert_eq!(groups(65_536, 10_000, 1), 18_936);
+        assert_eq!(groups(usize::MAX, 10_000, 1), 24_576);
+        assert_eq!(groups(0, 10_000, 4), 1);
+    }
 }

@@ -1,7 +1,7 @@
 //! A node's disk, which survives the node, and the stores of its lives.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -155,14 +155,16 @@ impl Disk {
             let here: Vec<GroupId> = directory.groups();
             let is_mine = |group: &GroupId| ShardId::of_group(*group, shards) == ShardId(shard);
             let mine: Vec<GroupId> = here.into_iter().filter(is_mine).collect();
+            let seed = self.rng.u64(..);
             let config = StoreConfig {
                 shard: shard.into(),
-                seed: self.rng.u64(..),
+                seed,
                 tail_cache_bytes: self.rng.usize(0..200_000),
                 tail_cache_idle: Some(Duration::from_secs(1)),
                 in_place_bytes: self.rng.usize(0..20_000),
                 writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..8)),
                 large_bytes_at_once: self.rng.usize(0..500_000),
+                open_groups_max: NonZeroUsize::MIN.saturating_add((seed % 8) as usize),
                 map_sealed: self.rng.bool(),
                 recycle_bytes: self.rng.u64(0..1_000_000),
                 shrink_bytes: 16 << (10 + self.format.node.0 % 3),

@@ -130,6 +130,7 @@ pub const REACHABLE: &[&str] = &[
     "a file is recycled",
     "a file grows",
     "a last block is read back",
+    "a file is opened again",
     "a write waits for its turn",
     "a group waits for its next file",
     "a file is zeroed ahead",

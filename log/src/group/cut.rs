@@ -172,7 +172,7 @@ impl Group {
     /// Takes files out of the log, from a place in their list on. What is open of them is
     /// closed, but for the file that may still be written.
     pub(crate) fn leave_segments(&mut self, from: usize) -> Vec<Sequence> {
-        let active = self.active.as_ref().map(|active| active.file);
+        let active = self.active.as_ref().and_then(|active| active.file);
         let mut left = Vec::new();
         for segment in self.segments.drain(from..) {
             self.chores

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use highwater_record::Buffer;
 
+use super::descriptors::Permit;
 use super::gathered::{Gathered, PIECES_OF_ENTRY, pieces};
 use super::last_block::LastBlock;
 use super::stage::{BeginPlan, Staged};
@@ -193,7 +194,8 @@ impl Group {
         self.let_go_of_next_file();
         // A start does not look for its owner's state in the footer of a last file without entries.
         let has_entries = self.segments.last().is_some_and(|it| it.end != it.start);
-        if has_entries && !matches!(self.preparing, Preparing::Growing { .. }) {
+        let grows = matches!(self.preparing, Preparing::Growing { .. });
+        if has_entries && !grows && self.permit != Permit::Opening {
             self.close_active();
         }
     }
@@ -201,11 +203,12 @@ impl Group {
     /// Nothing of the log is in it, so nothing has to be durable before.
     fn let_go_of_next_file(&mut self) -> bool {
         let next = self.preparing.ready().filter(|next| next.may_be_written());
+        let next = next.filter(|_| self.permit != Permit::Opening);
         if next.is_none() || self.dropping || self.record.quarantine.is_some() {
             return false;
         }
         let next = self.preparing.take().expect("it is ready");
-        self.chores.to_close.push(next.file);
+        self.chores.to_close.extend(next.file);
         // The next one has its number again: a gap would say that a `begin` was lost, if the power fails
         // before there is one.
         self.next_sequence = next.identity.sequence;
@@ -351,7 +354,7 @@ impl Group {
                 // Without them the seal reads the file, and finds what is wrong with it.
                 segment.sums = (!active.last_block.is_lost()).then(|| Box::new(active.sums));
             }
-            None => self.chores.to_close.push(active.file),
+            None => self.chores.to_close.extend(active.file),
         }
     }
 
@@ -377,7 +380,7 @@ impl Group {
             written_end: first_frame,
             state: SegmentState::Active,
             protected: false,
-            file: Some(prepared.file),
+            file: prepared.file,
             mapping: None,
             mapped: Vec::new(),
             may_be_lent: false,
@@ -476,7 +479,7 @@ impl Group {
             buffer_bytes: copied.pinned_bytes(),
             shared: shared.collect(),
             data: pieces(copied, in_place),
-            file: active.file,
+            file: active.open_file(),
             offset: file_offset,
             again: false,
         };

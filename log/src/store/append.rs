@@ -10,6 +10,7 @@ use super::tail::Kept;
 use super::{Action, Store};
 use crate::event::Event;
 use crate::format::journal::GroupRecord;
+use crate::group::descriptors::Permit;
 use crate::group::next::Need;
 use crate::ids::GroupId;
 use crate::journal::UnitWrite;
@@ -35,6 +36,9 @@ impl<S: Storage> Store<S> {
             return;
         }
         let align = u64::try_from(self.align).expect("an alignment fits into 64 bits");
+        if !state.permit.is_ready() {
+            return self.open_files(group, align);
+        }
         match state.need(self.now, align) {
             Need::Nothing if state.has_much_to_copy(self.now, self.config.in_place_bytes) => {
                 self.lay_out(group);
@@ -190,6 +194,7 @@ impl<S: Storage> Store<S> {
             return;
         };
         state.no_space = false;
+        state.permit = Permit::Used;
         let done = state.write_done(now);
         let kept = Kept {
             group,

@@ -5,7 +5,7 @@
 //! system only with the last piece in it, so those have to be free before the next groups are busy. Much later it
 //! *expires*, and leaves the cache. Among many groups, one that no consumer reads leaves it with the first step: its
 //! entries are such pieces, too. So is its last block, but that takes a read to get back: a group that is written
-//! again keeps it until it expires.
+//! again keeps it until it expires. Then it [closes its files](super::descriptors), too.
 //!
 //! Reads and writes only note their time. A group is looked at when a step would be due had there been none
 //! since the last look, and one that has expired not at all.
@@ -150,6 +150,9 @@ impl<S: Storage> Store<S> {
         }
         state.shrink();
         self.events.push(Event::Idle { group });
+        if are_many && step == Step::Expire && self.can_give_way(group) {
+            self.give_way(group);
+        }
         is_first_pause.then_some((expires_at, Step::Expire))
     }
 }

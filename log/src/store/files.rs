@@ -14,6 +14,7 @@ use crate::alarm::{Alarm, Damage};
 use crate::error::ReserveError;
 use crate::event::Event;
 use crate::format::identity::FileIdentity;
+use crate::group::descriptors::Permit;
 use crate::group::next::Need;
 use crate::group::segment::SegmentState;
 use crate::ids::{GroupId, Sequence};
@@ -98,7 +99,7 @@ impl<S: Storage> Store<S> {
             Preparing::Ready(prepared) => {
                 // Too small for what must go into it: it stays unused.
                 state.chores.unused.push(prepared.identity.sequence);
-                state.chores.to_close.push(prepared.file);
+                state.chores.to_close.extend(prepared.file);
                 state.preparing = Preparing::Idle;
             }
             // The end of the unlinking brings the group back.
@@ -408,7 +409,8 @@ impl<S: Storage> Store<S> {
                 continue;
             };
             next.zeroing = Zeroing::UnderWay;
-            let (file, (offset, len)) = (next.file, next.next_zeros());
+            let file = next.file.expect("who waits for zeros keeps its permit");
+            let (offset, len) = next.next_zeros();
             self.zeroing = true;
             self.submit(Action::Zero(group), Op::Zero { file, offset, len });
         }
@@ -596,19 +598,19 @@ impl<S: Storage> Store<S> {
         };
         let busy =
             state.in_flight.is_some() || state.chores.unlinking || state.chores.sealing || making;
-        if !state.forgotten || busy {
+        if !state.forgotten || busy || state.permit == Permit::Opening {
             return;
         }
         let mut files = Vec::new();
         if let Some(prepared) = state.preparing.take() {
             state.chores.unused.push(prepared.identity.sequence);
-            state.chores.to_close.push(prepared.file);
+            state.chores.to_close.extend(prepared.file);
             files.push(prepared.as_spare());
         }
         if let Some(active) = state.active.take()
             && state.segment_mut(active.sequence).is_none()
         {
-            state.chores.to_close.push(active.file);
+            state.chores.to_close.extend(active.file);
         }
         files.extend(state.segments.iter_mut().filter_map(|it| it.let_go()));
         self.note_spares(group, files);
@@ -727,6 +729,7 @@ impl<S: Storage> Store<S> {
         let state = self.groups.remove(&group);
         let state = state.expect("a group outlives its operations");
         self.journal.bury(state.record, is_left);
+        self.permits.forget(group);
         self.dirty.remove(&group);
     }
 }

@@ -20,7 +20,7 @@ impl<S: Storage> Store<S> {
         let state = self.groups.get_mut(&group);
         let state = state.expect("the caller looked it up");
         let active = state.active.as_ref().expect("it can grow");
-        let (file, by) = (active.file, len - active.len);
+        let (file, by) = (active.open_file(), len - active.len);
         state.preparing = Preparing::Growing { by };
         self.making += 1;
         self.submit(Action::Grow(group), Op::Grow { file, len });

@@ -16,7 +16,7 @@ impl<S: Storage> Store<S> {
             return;
         };
         active.last_block = LastBlock::Reading(sum);
-        let (file, len) = (active.file, self.align);
+        let (file, len) = (active.open_file(), self.align);
         let offset = active.position - u64::try_from(sum.len).expect("less than a block");
         self.readers.begin(file);
         self.counters.last_block_reads += 1;
@@ -38,7 +38,7 @@ impl<S: Storage> Store<S> {
         let state = self.groups.get_mut(&group);
         let active = state.and_then(|state| state.active.as_mut());
         // A cut, a base or a removal does not wait for it.
-        let Some(active) = active.filter(|active| active.file == file) else {
+        let Some(active) = active.filter(|active| active.file == Some(file)) else {
             return;
         };
         let LastBlock::Reading(sum) = active.last_block else {

@@ -7,6 +7,7 @@ use highwater_record::BufferPool;
 use rustc_hash::FxHashMap;
 
 use super::bookmarks::Bookmarks;
+use super::descriptors::Permits;
 use super::expiry::Expiring;
 use super::pace::Spaced;
 use super::readers::Readers;
@@ -120,6 +121,7 @@ impl<S: Storage> Store<S> {
             files: directory.commons.files(config.recycle_bytes),
             tail: Tail::new(config.tail_cache_bytes, &directory.commons.cached),
             expiring: Expiring::new(config.tail_cache_idle),
+            permits: Permits::default(),
             config,
             groups,
             dirty,

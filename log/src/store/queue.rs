@@ -81,8 +81,8 @@ impl<S: Storage> Store<S> {
             };
             state.is_queued = false;
             self.dirty.insert(group);
-            // A cut or a removal may have taken back what it had.
-            if state.need(self.now, align) == Need::Write {
+            // A cut or a removal may have taken back what it had, and another group its permit.
+            if state.permit.is_ready() && state.need(self.now, align) == Need::Write {
                 self.submit_write(group);
             }
         }

@@ -619,7 +619,7 @@ impl<S: Storage> Store<S> {
         jobs.any(|job| (job.group, job.sequence) == (group, sequence))
     }
 
-    /// Lets go of the sealed files that were read least recently, if too many are open. To know that
+    /// Lets go of the files that were read least recently, if too many are open for that alone. To know that
     /// takes a look at every file of every group, so room is made for many at a time.
     fn limit_open_files(&mut self) {
         let most = self.config.open_files_max;
@@ -627,8 +627,7 @@ impl<S: Storage> Store<S> {
         if self.open_files_at_most <= most {
             return;
         }
-        let sealed = self.groups.values().flat_map(|group| &group.segments);
-        let open = sealed.filter(|segment| is_open(segment));
+        let open = self.groups.values().flat_map(|it| open_for_reads(it));
         let mut open: Vec<(u64, GroupId, Sequence)> = open
             .map(|segment| (segment.last_read, segment.group, segment.sequence))
             .collect();
@@ -646,8 +645,16 @@ impl<S: Storage> Store<S> {
     }
 }
 
-fn is_open(segment: &Segment) -> bool {
-    segment.state == SegmentState::Sealed && (segment.mapping.is_some() || segment.file.is_some())
+/// The files of a group that are open or mapped, and that no write or seal needs so.
+fn open_for_reads(state: &Group) -> impl Iterator<Item = &Segment> {
+    let is_needed = |segment: &Segment| match segment.state {
+        SegmentState::Active => state.active.as_ref().is_some_and(|it| it.file.is_some()),
+        SegmentState::Closed => state.chores.sealing || state.permit.is_ready(),
+        SegmentState::Sealed => false,
+    };
+    let is_open = |segment: &Segment| segment.mapping.is_some() || segment.file.is_some();
+    let segments = state.segments.iter();
+    segments.filter(move |it| is_open(it) && !is_needed(it))
 }
 
 /// Refuses what the log does not hold.

@@ -1,7 +1,7 @@
 //! A store with two groups beside a naive model, driven at random, with crashes.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -75,6 +75,7 @@ impl World {
             in_place_bytes: self.rng.usize(0..20_000),
             writes_at_once: NonZeroU32::MIN.saturating_add(self.rng.u32(0..2)),
             large_bytes_at_once: [0, 20_000, 10 << 20][(self.seed % 3) as usize],
+            open_groups_max: NonZeroUsize::new([9, 2, 1][(self.seed / 4 % 3) as usize]).unwrap(),
             map_sealed: self.rng.bool(),
             recycle_bytes: self.rng.u64(0..400_000),
             shrink_bytes: [16 << 10, 8 << 20][(self.seed % 2) as usize],

@@ -31,7 +31,8 @@ fn random_histories_leave_only_what_the_contract_allows() {
         drawn: 6,
     };
     let mut hunt = Hunt::new(bound);
-    for seed in 0..5 {
+    // The last two with groups that take turns at having their files open.
+    for seed in [0, 1, 2, 3, 4, 8] {
         hunt.random(seed);
     }
     demand(&hunt, 5_000);

@@ -14,7 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(200);
 impl World {
     pub(super) fn check_for_leaks(&mut self, node: &mut Node) {
         // Each group may have a file that it writes, and a next one.
-        let of_groups = 2 * self.replicas.len() + self.config.open_files_max;
+        let open_groups = self.replicas.len().min(self.config.open_groups_max.get());
+        let of_groups = 2 * open_groups + self.config.open_files_max;
         self.check_rest(node, ALWAYS_OPEN + of_groups);
 
         self.replicas.iter_mut().for_each(|it| it.retain(node, 0));

@@ -7,7 +7,7 @@ mod leaks;
 mod peers;
 mod replica;
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -235,6 +235,7 @@ impl World {
             writes_at_once: NonZeroU32::MIN.saturating_add(rng.u32(..2)),
             map_sealed: rng.bool(),
             open_files_max: rng.usize(1..6),
+            open_groups_max: NonZeroUsize::MIN.saturating_add(rng.usize(..3)),
             recycle_bytes: rng.u64(..3) * 300_000,
             shrink_bytes: 16 << rng.u8(10..14),
             scrub_bytes_per_second: rng.u64(..2) << 20,

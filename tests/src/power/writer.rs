@@ -1,6 +1,7 @@
 //! The process that writes until its disk loses power: a store, driven at random.
 
 use std::cell::RefCell;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::thread;
@@ -63,6 +64,7 @@ pub(super) fn live(life: &Life) -> anyhow::Result<()> {
         tail_cache_bytes: rng.usize(0..200_000),
         tail_cache_idle: life.seed.is_multiple_of(2).then_some(Duration::ZERO),
         in_place_bytes: rng.usize(0..20_000),
+        open_groups_max: NonZeroUsize::MIN.saturating_add(rng.usize(0..8)),
         map_sealed: rng.bool(),
         recycle_bytes: rng.u64(0..2_000_000),
         ..config()

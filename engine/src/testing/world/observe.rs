@@ -278,6 +278,7 @@ impl World {
             let log = report.log;
             reached.add("a file is begun", log.files_begun);
             reached.add("a last block is read back", log.last_block_reads);
+            reached.add("a file is opened again", log.files_reopened);
             reached.add("a file grows", log.files_grown);
             reached.add("a file is sealed", log.files_sealed);
             reached.add("a file is unlinked", log.files_unlinked);

@@ -1,5 +1,6 @@
 //! State that takes memory only while there is something in it.
 
+use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 
 /// A type whose default says that there is nothing to remember.
@@ -10,6 +11,26 @@ pub trait Vacant: Default + 'static {
     /// Whether the default could take its place unnoticed. A field that is overlooked here is lost
     /// by [`OnDemand::release`]: so compare the whole, or name all fields in a pattern.
     fn is_vacant(&self) -> bool;
+}
+
+impl<T: 'static> Vacant for VecDeque<T> {
+    fn vacant() -> &'static Self {
+        const { &VecDeque::new() }
+    }
+
+    fn is_vacant(&self) -> bool {
+        self.is_empty()
+    }
+}
+
+impl<T: 'static> Vacant for Option<T> {
+    fn vacant() -> &'static Self {
+        const { &None }
+    }
+
+    fn is_vacant(&self) -> bool {
+        self.is_none()
+    }
 }
 
 /// A `T` that takes the room of a pointer until it is changed: of thousands of replicas few are
@@ -42,7 +63,7 @@ pub trait Vacant: Default + 'static {
 /// holes.release();
 /// assert!(holes.if_present().is_none());
 /// ```
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct OnDemand<T> {
     present: Option<Box<T>>,
 }
@@ -65,6 +86,26 @@ impl<T: Vacant> OnDemand<T> {
     #[cold]
     fn allocate() -> Box<T> {
         Box::default()
+    }
+}
+
+impl<T: 'static> OnDemand<VecDeque<T>> {
+    /// Keeps no room for more, and no memory at all if the queue is empty.
+    ///
+    /// ```
+    /// let mut queue = highwater_record::OnDemand::<std::collections::VecDeque<u8>>::default();
+    /// queue.extend(0..100);
+    /// queue.truncate(1);
+    /// queue.shrink();
+    /// assert_eq!((queue.capacity(), queue.pop_front()), (1, Some(0)));
+    /// queue.shrink();
+    /// assert!(queue.if_present().is_none());
+    /// ```
+    pub fn shrink(&mut self) {
+        self.release();
+        if let Some(queue) = self.if_present() {
+            queue.shrink_to_fit();
+        }
     }
 }
 

@@ -73,8 +73,7 @@ pub(crate) struct Group {
     pub(crate) unsynced_bytes: usize,
     /// The files that hold entries of the log, ascending.
     pub(crate) segments: Vec<Segment>,
-    /// The state that the lowest file's base carries.
-    pub(crate) base_state: Buffer,
+    base_state: Option<Box<Buffer>>,
     /// The file that is being written.
     pub(crate) active: Option<Box<Active>>,
     pub(crate) permit: Permit,
@@ -84,7 +83,7 @@ pub(crate) struct Group {
     pub(crate) preparing: Preparing,
     /// Since when there is something to write and no file to write it to.
     pub(crate) waits_since: Option<Duration>,
-    pub(crate) staged: VecDeque<Staged>,
+    pub(crate) staged: OnDemand<VecDeque<Staged>>,
     /// Whether it waits for its turn at the disk.
     pub(crate) is_queued: bool,
     pub(crate) in_flight: Option<Box<Write>>,
@@ -98,7 +97,7 @@ pub(crate) struct Group {
     pub(crate) idle_since: Duration,
     pub(crate) damage: OnDemand<KnownDamage>,
     /// Counts cuts and bases, so that reads that were under way notice.
-    pub(crate) cuts: u64,
+    pub(crate) cuts: u32,
     pub(crate) chores: OnDemand<Chores>,
     /// Whether its owner was told that there is no room.
     pub(crate) no_space: bool,
@@ -116,7 +115,7 @@ pub(crate) struct Group {
 
 // A node has thousands: what an idle one has no use for belongs into an `OnDemand`.
 #[cfg(test)]
-const _: () = assert!(size_of::<Group>() <= 648);
+const _: () = assert!(size_of::<Group>() <= 512);
 
 /// The file that a group is writing.
 #[derive(Debug)]
@@ -178,13 +177,13 @@ impl Group {
             is_expiring: false,
             unsynced_bytes: 0,
             segments: Vec::new(),
-            base_state: Buffer::new(),
+            base_state: None,
             active: None,
             permit: Permit::None,
             next_sequence: Sequence::FIRST,
             preparing: Preparing::Idle,
             waits_since: None,
-            staged: VecDeque::new(),
+            staged: OnDemand::default(),
             is_queued: false,
             in_flight: None,
             next: None,
@@ -201,6 +200,15 @@ impl Group {
             read_at: None,
             has_consumer: false,
         }
+    }
+
+    /// The state that the lowest file's base carries; no bytes if there is none.
+    pub(crate) fn base_state(&self) -> Buffer {
+        self.base_state.as_deref().cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn set_base_state(&mut self, state: Buffer) {
+        self.base_state = (!state.is_empty()).then(|| Box::new(state));
     }
 
     /// The file that holds an entry.
@@ -285,7 +293,7 @@ impl Group {
 
     /// Gives back the room for what is written next: thousands of groups may be idle at a time.
     pub(crate) fn rest(&mut self) {
-        self.staged.shrink_to_fit();
+        self.staged.shrink();
         self.segments.shrink_to_fit();
         if let Some(active) = &mut self.active {
             active.last_block.shrink();
@@ -416,7 +424,7 @@ impl Group {
         };
         if is_base {
             begin.epochs = self.epochs.before(segment.start.first()).to_vec();
-            begin.state = self.base_state.clone();
+            begin.state = self.base_state();
         }
         let is_of_nothing = segment.start.before.index == LogIndex::ZERO;
         let is_known = !is_base || is_of_nothing || !begin.state.is_empty();

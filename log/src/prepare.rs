@@ -648,7 +648,7 @@ mod tests {
             ahead: true,
             spare_file: None,
         };
-        let mut next = Prepared::new(FileId(1), &making);
+        let mut next = Prepared::new(FileId::MIN, &making);
         let zeroed = |written| {
             while next.wants_zeros(before_len, written) {
                 next.zeroed += next.next_zeros().1;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use highwater_record::{Buffer, Offset, shrink_if_sparse};
+use highwater_record::{Buffer, Offset, OnDemand, shrink_if_sparse};
 
 use crate::entry::Entry;
 use crate::ids::LogIndex;
@@ -11,7 +11,7 @@ use crate::ids::LogIndex;
 /// A contiguous run of entries up to the end of the log.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EntryCache {
-    entries: VecDeque<Entry>,
+    entries: OnDemand<VecDeque<Entry>>,
 }
 
 impl EntryCache {
@@ -80,7 +80,7 @@ impl EntryCache {
         {
             self.entries.pop_back();
         }
-        shrink_if_sparse(&mut self.entries);
+        self.entries.if_present().map(shrink_if_sparse);
     }
 
     /// Forgets entries up to and with `last`.
@@ -92,12 +92,12 @@ impl EntryCache {
         {
             self.entries.pop_front();
         }
-        shrink_if_sparse(&mut self.entries);
+        self.entries.if_present().map(shrink_if_sparse);
     }
 
     /// Keeps no room for more entries.
     pub(crate) fn shrink(&mut self) {
-        self.entries.shrink_to_fit();
+        self.entries.shrink();
     }
 
     fn place(&self, index: LogIndex) -> Option<usize> {

@@ -97,7 +97,7 @@ impl Group {
         self.cache.cut(LogIndex::ZERO);
         self.chores.to_seal.clear();
         self.commit = self.commit.max(base.start.before.index);
-        self.base_state = base.state.clone();
+        self.set_base_state(base.state.clone());
         self.epochs = super::Epochs::new(base.epochs.clone());
         let begin = Begin {
             reason: Reason::Base,
@@ -229,7 +229,7 @@ impl Group {
             start,
             log_start_offset: self.log_start_offset,
             epochs: self.epochs.before(start.first()).to_vec(),
-            state: self.base_state.clone(),
+            state: self.base_state(),
         }
     }
 }

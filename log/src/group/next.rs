@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_record::Buffer;
+use highwater_record::{Buffer, OnDemand};
 
 use super::descriptors::Permit;
 use super::gathered::{Gathered, PIECES_OF_ENTRY, pieces};
@@ -250,7 +250,7 @@ impl Group {
         };
         let mut copied = head + bytes;
         let mut holds_entry = false;
-        for staged in &self.staged {
+        for staged in self.staged.iter() {
             if let Staged::Entry { header, .. } = staged {
                 let next = bytes + header.frame_len();
                 let fits = u64_of(next) <= room && (next <= limit || !holds_entry);
@@ -381,11 +381,7 @@ impl Group {
             state: SegmentState::Active,
             protected: false,
             file: prepared.file,
-            mapping: None,
-            mapped: Vec::new(),
-            may_be_lent: false,
-            last_read: 0,
-            furthest_read: 0,
+            reads: OnDemand::default(),
             snapshot_at: None,
             announced: false,
             sums: None,

@@ -8,7 +8,8 @@ use crate::ids::{GroupId, LogIndex, Sequence};
 use crate::points::Points;
 use crate::prepare::Spare;
 use crate::storage::{FileId, LARGE_FILE_BYTES, Mapping};
-use std::sync::{Arc, Weak};
+use highwater_record::{OnDemand, Vacant};
+use std::sync::{Arc, LazyLock, Weak};
 
 /// How far a file is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +51,22 @@ pub(crate) struct Segment {
     pub(crate) protected: bool,
     /// Open for reading, and for writing unless it is protected.
     pub(crate) file: Option<FileId>,
+    pub(crate) reads: OnDemand<Reads>,
+    /// The entry that the newest snapshot in its footer includes.
+    pub(crate) snapshot_at: Option<LogIndex>,
+    /// Whether its owner was told that it is closed.
+    pub(crate) announced: bool,
+    /// What its footer is to say, if this life has written all of it and it waits for its seal.
+    pub(crate) sums: Option<Box<WrittenSums>>,
+}
+
+// A node has tens of thousands.
+#[cfg(test)]
+const _: () = assert!(size_of::<Segment>() <= 256);
+
+/// What reads have left of themselves at a file. Most are never read: two of three replicas only follow.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Reads {
     /// Mapped, if it is sealed and was read.
     pub(crate) mapping: Option<Arc<dyn Mapping>>,
     /// All mappings of it that may be alive, those that only readers hold among them.
@@ -61,12 +78,23 @@ pub(crate) struct Segment {
     pub(crate) last_read: u64,
     /// Where the furthest [read in turn](crate::Store::read_in_turn), a consumer's, has begun in this life.
     pub(crate) furthest_read: u64,
-    /// The entry that the newest snapshot in its footer includes.
-    pub(crate) snapshot_at: Option<LogIndex>,
-    /// Whether its owner was told that it is closed.
-    pub(crate) announced: bool,
-    /// What its footer is to say, if this life has written all of it and it waits for its seal.
-    pub(crate) sums: Option<Box<WrittenSums>>,
+}
+
+impl Vacant for Reads {
+    fn vacant() -> &'static Reads {
+        static VACANT: LazyLock<Reads> = LazyLock::new(Reads::default);
+        &VACANT
+    }
+
+    fn is_vacant(&self) -> bool {
+        matches!(self, Reads {
+            mapping: None,
+            mapped,
+            may_be_lent: false,
+            last_read: 0,
+            furthest_read: 0,
+        } if mapped.is_empty())
+    }
 }
 
 impl Segment {
@@ -97,33 +125,42 @@ impl Segment {
 
     /// It is mapped, and kept so.
     pub(crate) fn keep_mapped(&mut self, mapping: &Arc<dyn Mapping>) {
-        self.mapped.retain(|mapping| mapping.strong_count() > 0);
-        self.mapped.push(Arc::downgrade(mapping));
-        self.mapping = Some(Arc::clone(mapping));
-        self.may_be_lent |= mapping.bytes().len() as u64 >= LARGE_FILE_BYTES;
+        self.reads
+            .mapped
+            .retain(|mapping| mapping.strong_count() > 0);
+        self.reads.mapped.push(Arc::downgrade(mapping));
+        self.reads.mapping = Some(Arc::clone(mapping));
+        self.reads.may_be_lent |= mapping.bytes().len() as u64 >= LARGE_FILE_BYTES;
+    }
+
+    /// Leaves its mapping to the readers that have it.
+    pub(crate) fn unmap(&mut self) {
+        if let Some(reads) = self.reads.if_present() {
+            reads.mapping = None;
+        }
     }
 
     /// The log lets go of it. What it is to others, if no reader has it
     /// mapped. At least so long, for a sealed one ends with its footer.
     pub(crate) fn let_go(&mut self) -> Option<Spare> {
-        self.mapping = None;
+        self.unmap();
         let len = match self.state {
             SegmentState::Sealed => self.written_end,
             SegmentState::Active | SegmentState::Closed => self.len,
         };
-        let is_mapped = self.mapped.iter().any(|it| it.strong_count() > 0);
+        let is_mapped = self.reads.mapped.iter().any(|it| it.strong_count() > 0);
         (!is_mapped).then_some(Spare {
             group: self.group,
             sequence: self.sequence,
             len,
             is_written: self.was_written || self.written_end >= len / 2,
-            may_be_lent: self.may_be_lent,
+            may_be_lent: self.reads.may_be_lent,
         })
     }
 
     /// A repaired copy has taken its place. Gives the open file that is of no use any more.
     pub(crate) fn take_copy(&mut self, written_end: u64, len: u64) -> Option<FileId> {
-        self.mapping = None;
+        self.unmap();
         self.sums = None;
         self.points.forget_other_positions();
         self.was_written = false;

@@ -5,15 +5,17 @@
 
 use std::collections::VecDeque;
 
+use highwater_record::OnDemand;
+
 use crate::ids::WriteId;
 
 /// The write ids of a group that were not reported yet.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Writes {
     last: WriteId,
-    unreported: VecDeque<WriteId>,
+    unreported: OnDemand<VecDeque<WriteId>>,
     /// Hard states that are not durable yet.
-    journal: VecDeque<WriteId>,
+    journal: OnDemand<VecDeque<WriteId>>,
 }
 
 impl Writes {
@@ -66,8 +68,8 @@ impl Writes {
 
     /// Keeps no room for more.
     pub(crate) fn shrink(&mut self) {
-        self.unreported.shrink_to_fit();
-        self.journal.shrink_to_fit();
+        self.unreported.shrink();
+        self.journal.shrink();
     }
 }
 

@@ -1,6 +1,6 @@
 //! From what recovery found to a group that can go on.
 
-use highwater_record::Offset;
+use highwater_record::{Offset, OnDemand};
 
 use super::classify::FileVerdict;
 use super::driver::{Body, FileImage, GroupImage, replay_of_sealed};
@@ -170,7 +170,7 @@ fn take_base_state(group: &mut Group, lowest: &FileImage) {
     if lowest.reason() == Some(Reason::Base)
         && let Some(begin) = &lowest.begin
     {
-        group.base_state = begin.state.clone();
+        group.set_base_state(begin.state.clone());
     }
 }
 
@@ -223,11 +223,7 @@ fn take_file(group: &mut Group, file: &FileImage, last: LogIndex, log_last: LogI
         state: SegmentState::Closed,
         protected: file.read_only,
         file: None,
-        mapping: None,
-        mapped: Vec::new(),
-        may_be_lent: false,
-        last_read: 0,
-        furthest_read: 0,
+        reads: OnDemand::default(),
         snapshot_at: file.snapshot().map(|snapshot| snapshot.at),
         announced: false,
         sums: None,
@@ -381,9 +377,9 @@ fn snapshot_of(group: &Group, image: &GroupImage) -> Option<Snapshot> {
         .filter(|snapshot| snapshot.at <= end)
         .max_by_key(|snapshot| snapshot.at);
     let from_base = || {
-        (!group.base_state.is_empty()).then(|| Snapshot {
+        (!group.base_state().is_empty()).then(|| Snapshot {
             at: group.start.before.index,
-            state: group.base_state.clone(),
+            state: group.base_state(),
         })
     };
     newest.cloned().or_else(from_base)

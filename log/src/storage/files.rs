@@ -1,5 +1,7 @@
 //! A table of open files, whose ids cannot come to mean another file.
 
+use std::num::NonZeroU64;
+
 use super::FileId;
 
 /// Files that one storage holds open at a time. The log keeps far fewer (DESIGN.md section 4);
@@ -59,7 +61,8 @@ impl<T> FileTable<T> {
         let slot = &mut self.slots[index];
         assert!(slot.file.is_none(), "a free slot holds no file");
         slot.file = Some(file);
-        Ok(FileId(slot.generation << SLOT_BITS | index as u64))
+        let id = NonZeroU64::new(slot.generation << SLOT_BITS | index as u64);
+        Ok(FileId(id.expect("generations begin at 1")))
     }
 
     /// Takes the file out. Its id is refused from now on.
@@ -87,10 +90,10 @@ impl<T> FileTable<T> {
 }
 
 fn split(id: FileId) -> (usize, u64) {
-    let slot = id.0 & ((1 << SLOT_BITS) - 1);
+    let slot = id.0.get() & ((1 << SLOT_BITS) - 1);
     (
         usize::try_from(slot).expect("20 bits fit"),
-        id.0 >> SLOT_BITS,
+        id.0.get() >> SLOT_BITS,
     )
 }
 
@@ -108,8 +111,8 @@ mod tests {
         assert_eq!(table.get(a), None);
         assert_eq!(table.remove(a), None);
         assert_eq!(table.get(b), Some(&"b"));
-        assert_eq!(table.get(FileId(0)), None);
-        assert_eq!(table.get(FileId(u64::MAX)), None);
+        assert_eq!(table.get(FileId::MIN), None);
+        assert_eq!(table.get(FileId(NonZeroU64::MAX)), None);
     }
 
     #[test]

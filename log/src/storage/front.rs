@@ -115,7 +115,7 @@ impl Front {
 
     fn opened(&mut self, mut file: OpenFile, read_only: bool) -> Result<Output, StorageError> {
         let (len, inode) = (file.len(), file.inode);
-        let mut others = self.ids.range((inode, FileId(0))..);
+        let mut others = self.ids.range((inode, FileId::MIN)..);
         if let Some(&(_, other)) = others.next().filter(|(of, _)| *of == inode) {
             let other = self.files.get(other).expect("its id goes with it");
             file.share_len(other);

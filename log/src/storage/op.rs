@@ -1,5 +1,6 @@
 //! What can be asked of a [`Storage`](super::Storage), and what it answers.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use highwater_record::Buffer;
@@ -15,7 +16,12 @@ pub struct Token(pub u64);
 /// An open file of a backend. Carries a generation, so that an id that outlived its file is
 /// refused instead of meaning another file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FileId(pub u64);
+pub struct FileId(pub NonZeroU64);
+
+impl FileId {
+    /// Lower than the id of any file, and so refused.
+    pub const MIN: FileId = FileId(NonZeroU64::MIN);
+}
 
 /// How the blocks of a new file are made ready (DESIGN.md section 4, Preparation).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

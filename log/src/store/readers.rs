@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn the_last_read_closes_what_is_left() {
         let mut readers = Readers::default();
-        let file = FileId(1);
+        let file = FileId::MIN;
         readers.begin(file);
         readers.begin(file);
         assert!(readers.leave(file));
@@ -74,10 +74,10 @@ mod tests {
     #[test]
     fn a_file_that_is_still_needed_stays_open() {
         let mut readers = Readers::default();
-        readers.begin(FileId(1));
-        assert!(!readers.end(FileId(1)));
-        readers.begin(FileId(1));
-        assert!(readers.leave(FileId(1)));
-        assert!(readers.end(FileId(1)));
+        readers.begin(FileId::MIN);
+        assert!(!readers.end(FileId::MIN));
+        readers.begin(FileId::MIN);
+        assert!(readers.leave(FileId::MIN));
+        assert!(readers.end(FileId::MIN));
     }
 }

@@ -45,7 +45,7 @@ pub(super) struct ReadJob {
     sequence: Sequence,
     salt: u64,
     /// How often the group had been cut when the read began.
-    cuts: u64,
+    cuts: u32,
     /// What was synced before the disk was last asked. Its answer may lack what was synced since.
     synced: LogIndex,
     /// Where the file's index says to begin.
@@ -270,14 +270,14 @@ impl<S: Storage> Store<S> {
         let segment = self
             .segment_of_job(&job)
             .expect("the read begins in this file");
-        segment.last_read = clock;
+        segment.reads.last_read = clock;
         let mapped =
             map_sealed && segment.state == SegmentState::Sealed && !job.passes_through(segment);
         // That a follower has needed a file once does not say that anybody will again.
         if matches!(job.begin, Begin::InTurn) {
-            segment.furthest_read = segment.furthest_read.max(job.point);
+            segment.reads.furthest_read = segment.reads.furthest_read.max(job.point);
         }
-        let (mapping, file) = (segment.mapping.clone(), segment.file);
+        let (mapping, file) = (segment.reads.mapping.clone(), segment.file);
         // Whoever seals it later writes by the same id.
         let write = !segment.protected;
         let path = paths::segment(group, segment.sequence);
@@ -629,7 +629,7 @@ impl<S: Storage> Store<S> {
         }
         let open = self.groups.values().flat_map(|it| open_for_reads(it));
         let mut open: Vec<(u64, GroupId, Sequence)> = open
-            .map(|segment| (segment.last_read, segment.group, segment.sequence))
+            .map(|segment| (segment.reads.last_read, segment.group, segment.sequence))
             .collect();
         self.open_files_at_most = open.len().min(most - most / 8);
         let surplus = open.len() - self.open_files_at_most;
@@ -637,7 +637,7 @@ impl<S: Storage> Store<S> {
         for (_, group, sequence) in open.into_iter().take(surplus) {
             let state = self.groups.get_mut(&group).expect("it was just listed");
             let segment = state.segment_mut(sequence).expect("it was just listed");
-            segment.mapping = None;
+            segment.unmap();
             if let Some(file) = segment.file.take() {
                 self.close(file);
             }
@@ -652,7 +652,7 @@ fn open_for_reads(state: &Group) -> impl Iterator<Item = &Segment> {
         SegmentState::Closed => state.chores.sealing || state.permit.is_ready(),
         SegmentState::Sealed => false,
     };
-    let is_open = |segment: &Segment| segment.mapping.is_some() || segment.file.is_some();
+    let is_open = |segment: &Segment| segment.reads.mapping.is_some() || segment.file.is_some();
     let segments = state.segments.iter();
     segments.filter(move |it| is_open(it) && !is_needed(it))
 }
@@ -750,9 +750,10 @@ impl ReadJob {
     /// left to whoever shows that it is wanted again, by beginning further back: the first one repeats its
     /// last read whenever an answer had no room for that.
     fn passes_through(&self, segment: &Segment) -> bool {
-        let is_repeated = self.point == segment.furthest_read && segment.mapping.is_none();
+        let is_repeated =
+            self.point == segment.reads.furthest_read && segment.reads.mapping.is_none();
         segment.written_end >= LARGE_FILE_BYTES
-            && (self.point > segment.furthest_read || is_repeated)
+            && (self.point > segment.reads.furthest_read || is_repeated)
     }
 
     fn alarm(&self, offset: u64, damage: Damage) -> Alarm {

@@ -79,7 +79,7 @@ impl<S: Storage> Store<S> {
         if let Some(last) = retired.last() {
             // A hole may lie between the two.
             state.start = state.segments.first().map_or(last.end, |it| it.start);
-            state.base_state = highwater_record::Buffer::new();
+            state.set_base_state(highwater_record::Buffer::new());
             state.epochs.forget_before(state.start.first());
         }
         let first = state.start.first();

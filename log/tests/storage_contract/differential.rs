@@ -161,7 +161,7 @@ impl Side {
         self.files
             .get(last.saturating_sub(number))
             .copied()
-            .unwrap_or(FileId(0))
+            .unwrap_or(FileId::MIN)
     }
 
     fn op(&self, step: &Step) -> Op {

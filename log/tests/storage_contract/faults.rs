@@ -415,7 +415,7 @@ fn what_breaks_the_contract_is_refused_and_not_garbled() {
         offset: 1,
         data: new_block(),
     };
-    for op in [misaligned, Op::Sync { file: FileId(0) }] {
+    for op in [misaligned, Op::Sync { file: FileId::MIN }] {
         assert!(matches!(
             run(&mut storage, op),
             Err(StorageError::Invalid { .. })

@@ -138,7 +138,7 @@ fn the_event_tells_of_completions(storage: &mut RealStorage) {
         storage.submit(
             Token(round),
             Op::Read {
-                file: FileId(0),
+                file: FileId::MIN,
                 offset: 0,
                 len: 4096,
             },

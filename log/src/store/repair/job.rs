@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_record::Buffer;
+use highwater_record::{Buffer, OnDemand};
 
 use super::copy::{Copied, Copying, Front};
 use super::{GivenUp, Gone};
@@ -84,7 +84,7 @@ pub(in crate::store) struct RepairJob {
     /// Whether it is gone whole, so that there is nothing to copy.
     pub(super) is_gone: bool,
     phase: Phase,
-    cuts: u64,
+    cuts: u32,
     align: u64,
     segment: Facts,
     file: Option<FileId>,
@@ -256,11 +256,7 @@ impl RepairJob {
             state: SegmentState::Closed,
             protected: false,
             file: None,
-            mapping: None,
-            mapped: Vec::new(),
-            may_be_lent: false,
-            last_read: 0,
-            furthest_read: 0,
+            reads: OnDemand::default(),
             snapshot_at: None,
             announced: false,
             sums: None,

@@ -256,7 +256,7 @@ pub(crate) fn counters_count(subject: &Subject) {
     disk.write(file, 0, &disk.blocks(2, 1));
     disk.read(file, 2, 4);
     disk.fails(Op::Sync {
-        file: highwater_log::storage::FileId(0),
+        file: highwater_log::storage::FileId::MIN,
     });
     let counters = disk.counters();
     assert_eq!(

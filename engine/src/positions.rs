@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use highwater_consensus as consensus;
 use highwater_log as log;
-use highwater_record::{Buffer, LeaderEpoch, Offset, shrink_if_sparse};
+use highwater_record::{Buffer, LeaderEpoch, Offset, OnDemand, shrink_if_sparse};
 
 /// The largest index that is believed from a peer or a disk: there is room for arithmetic above.
 pub(crate) const INDEX_MAX: u64 = 1 << 62;
@@ -191,7 +191,7 @@ pub(crate) struct Positions {
     high_watermark: Offset,
     end_offset: Offset,
     last: consensus::LogIndex,
-    ends: VecDeque<End>,
+    ends: OnDemand<VecDeque<End>>,
 }
 
 impl Positions {
@@ -202,7 +202,7 @@ impl Positions {
             high_watermark: offset,
             end_offset: offset,
             last: before,
-            ends: VecDeque::new(),
+            ends: OnDemand::default(),
         }
     }
 
@@ -295,7 +295,7 @@ impl Positions {
             advance.log_start = end.log_start.or(advance.log_start);
             self.ends.pop_front();
         }
-        shrink_if_sparse(&mut self.ends);
+        self.ends.if_present().map(shrink_if_sparse);
         if mutant!(HighWatermarkIsEnd) {
             self.high_watermark = self.end_offset;
         }
@@ -333,7 +333,7 @@ impl Positions {
 
     /// Keeps no room for more.
     pub(crate) fn shrink(&mut self) {
-        self.ends.shrink_to_fit();
+        self.ends.shrink();
     }
 }
 

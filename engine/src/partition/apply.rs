@@ -9,7 +9,6 @@ use highwater_record::{BatchHeader, Buffer, Offset, OnDemand};
 
 use super::admit::control_entry;
 use super::producers::Producers;
-use super::room::Refusals;
 use super::succession::Succession;
 use super::waiting::ReadPoint;
 use super::{Effects, Env, GroupState, Partition};
@@ -311,8 +310,9 @@ impl Partition {
         self.restart_making_way();
         self.round = OnDemand::default();
         self.awaited = None;
-        self.succession = Succession::at(self.positions.end_offset());
-        self.refusals = Refusals::None;
+        let succession = || Box::new(Succession::at(self.positions.end_offset()));
+        self.succession = (role == RoleKind::Leader).then(succession);
+        self.refusals = OnDemand::default();
         self.pending.stalled_since = None;
         self.note_role(env.now.monotonic, role);
         self.review_candidacy(leader.is_some());

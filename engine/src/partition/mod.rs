@@ -152,7 +152,8 @@ pub(crate) struct Partition {
     raft: Raft,
     positions: Positions,
     producers: Producers,
-    succession: Succession,
+    /// While it leads.
+    succession: Option<Box<Succession>>,
     log_start_offset: Offset,
     /// Whether no committed entry here says so yet: see [`retention`].
     is_log_start_ahead: bool,
@@ -169,7 +170,7 @@ pub(crate) struct Partition {
     /// Where the next proposal of this step begins, if there was one.
     admitted_end: Option<Offset>,
     /// The disk holds something that contradicts the leader: this replica takes part no more.
-    frozen: Option<String>,
+    frozen: OnDemand<Option<String>>,
     /// Whether a peer has denied what is committed here. It does so with each beat, and that is one alarm.
     was_contradicted: bool,
     retention_due: Duration,
@@ -192,13 +193,13 @@ pub(crate) struct Partition {
     successor_due: Duration,
     /// Whether a write waits for room.
     is_disk_full: bool,
-    refusals: Refusals,
+    refusals: OnDemand<Option<Refusals>>,
     kept_place: Option<KeptPlace>,
 }
 
 // A node has thousands: what an idle one has no use for belongs into an `OnDemand`.
 #[cfg(test)]
-const _: () = assert!(size_of::<Partition>() <= 1_024);
+const _: () = assert!(size_of::<Partition>() <= 896);
 
 impl Partition {
     /// A replica with what its disk remembers.
@@ -222,7 +223,7 @@ impl Partition {
             raft,
             positions: restored.positions,
             producers: restored.producers,
-            succession: Succession::default(),
+            succession: None,
             log_start_offset: restored.log_start_offset,
             is_log_start_ahead: false,
             pending,
@@ -232,7 +233,7 @@ impl Partition {
             round: OnDemand::default(),
             awaited: None,
             admitted_end: None,
-            frozen: None,
+            frozen: OnDemand::default(),
             was_contradicted: false,
             retention_due: now.monotonic + retention::INTERVAL,
             was_follower_busy: false,
@@ -247,7 +248,7 @@ impl Partition {
             written_at: None,
             successor_due: Duration::ZERO,
             is_disk_full: false,
-            refusals: Refusals::None,
+            refusals: OnDemand::default(),
             kept_place: None,
         })
     }
@@ -499,7 +500,7 @@ impl Partition {
     /// person can look at it; its peers take it for dead.
     fn freeze(&mut self, reason: String) {
         tracing::error!(group = self.group.0, reason, "replica frozen");
-        self.frozen = Some(reason);
+        *self.frozen = Some(reason);
     }
 }
 

@@ -21,7 +21,7 @@ const HELD_MAX: Duration = Duration::from_secs(3);
 impl Partition {
     /// An operation is asked for.
     pub(crate) fn handle_op<S: Storage>(&mut self, env: &mut Env<'_, S>, origin: Origin, op: Op) {
-        if let Some(reason) = &self.frozen {
+        if let Some(reason) = &*self.frozen {
             let error = OpError::Storage(reason.clone());
             return env.effects.done.push((origin, Err(error)));
         }
@@ -99,7 +99,7 @@ impl Partition {
 
     /// The replica is to be dropped, or frozen: everything that waits is answered.
     pub(crate) fn end<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        let frozen = self.frozen.clone();
+        let frozen = Option::clone(&self.frozen);
         let error = frozen.map_or(OpError::UnknownGroup, OpError::Storage);
         self.pending.waiting.end(env.effects, &error);
         let queued = std::mem::take(&mut self.pending.queued).into_iter();

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use highwater_consensus::LogIndex;
-use highwater_record::{BatchHeader, Offset, shrink_if_sparse};
+use highwater_record::{BatchHeader, Offset, OnDemand, shrink_if_sparse};
 
 use crate::producer_state::{
     Packable, Pair, ProducerCount, ProducerError, ProducerFacts, ProducerSnapshotError,
@@ -43,7 +43,7 @@ pub(crate) struct Producers {
     /// The last entry that the committed state includes.
     at: LogIndex,
     states: Packable,
-    tail: VecDeque<Appended>,
+    tail: OnDemand<VecDeque<Appended>>,
     /// What was told since the snapshot, while the log has holes.
     mending: Option<Box<Mending>>,
 }
@@ -69,7 +69,7 @@ impl Producers {
         Producers {
             at: LogIndex::ZERO,
             states: Packable::new(count),
-            tail: VecDeque::new(),
+            tail: OnDemand::default(),
             mending: None,
         }
     }
@@ -97,7 +97,7 @@ impl Producers {
         Ok(Producers {
             at,
             states,
-            tail: VecDeque::new(),
+            tail: OnDemand::default(),
             mending: None,
         })
     }
@@ -236,7 +236,7 @@ impl Producers {
             let batch = self.tail.pop_front().expect("there is a front");
             batch.tell(&mut self.states.open().committed);
         }
-        shrink_if_sparse(&mut self.tail);
+        self.tail.if_present().map(shrink_if_sparse);
         self.at = self.at.max(index);
     }
 
@@ -253,7 +253,7 @@ impl Producers {
         let pair = self.states.open();
         pair.appended = ProducerStates::decode(&pair.committed.encode(), count)
             .expect("a state reads what it has written");
-        for batch in &self.tail {
+        for batch in self.tail.iter() {
             batch.tell(&mut pair.appended);
         }
     }
@@ -265,7 +265,7 @@ impl Producers {
 
     /// Keeps no room for more.
     pub(super) fn shrink(&mut self) {
-        self.tail.shrink_to_fit();
+        self.tail.shrink();
         self.states.pack();
     }
 }

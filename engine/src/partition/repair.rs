@@ -63,8 +63,8 @@ struct Reached {
 /// Which peer is asked next.
 #[derive(Debug, Default)]
 pub(super) struct Supplier {
-    /// How often another one was turned to.
-    turns: usize,
+    /// How often another one was turned to. It wraps.
+    turns: u16,
     /// Whether the present one has given something since it was asked.
     has_supplied: bool,
 }
@@ -85,9 +85,9 @@ impl Partition {
             return;
         }
         if !std::mem::take(&mut self.supplier.has_supplied) {
-            self.supplier.turns += 1;
+            self.supplier.turns = self.supplier.turns.wrapping_add(1);
         }
-        let (to, session) = there[self.supplier.turns % there.len()];
+        let (to, session) = there[usize::from(self.supplier.turns) % there.len()];
         let section = Section::Wanted {
             group: self.group,
             from: positions::index_from_log(from),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use highwater_consensus::{EntryKind, Message, NodeId};
 use highwater_log::storage::Storage;
 use highwater_log::{ReserveError, Store};
+use highwater_record::OnDemand;
 
 use super::{Env, Partition};
 use crate::ops::{CONTROLLER, OpError};
@@ -22,10 +23,8 @@ const DOUBLINGS_MAX: usize = 5;
 const FULL: OpError = OpError::Busy("the disk is full");
 
 /// What a replica has refused for want of room, under the present leader.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(super) enum Refusals {
-    #[default]
-    None,
     /// Its leader's records.
     AsFollower,
     /// Its producers', without a break.
@@ -46,7 +45,7 @@ impl Partition {
         }
         match env.store.reserve(self.group, bytes) {
             Ok(()) => {
-                self.refusals = Refusals::None;
+                self.refusals = OnDemand::default();
                 Ok(())
             }
             Err(ReserveError::NoSpace { .. }) => {
@@ -59,13 +58,13 @@ impl Partition {
 
     fn offer_leadership<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         let now = env.now.monotonic;
-        let offers = match self.refusals {
-            Refusals::AsLeader { next_offer, .. } if now < next_offer => return,
-            Refusals::AsLeader { offers, .. } => offers + 1,
-            Refusals::None | Refusals::AsFollower => 0,
+        let offers = match *self.refusals {
+            Some(Refusals::AsLeader { next_offer, .. }) if now < next_offer => return,
+            Some(Refusals::AsLeader { offers, .. }) => offers + 1,
+            Some(Refusals::AsFollower) | None => 0,
         };
         let next_offer = now + PATIENCE * (1 << offers.min(DOUBLINGS_MAX));
-        self.refusals = Refusals::AsLeader { offers, next_offer };
+        *self.refusals = Some(Refusals::AsLeader { offers, next_offer });
         if offers > 0
             && let Some(to) = self.successor_without_me(offers)
             && self.hand_over(now, to).is_ok()
@@ -111,14 +110,15 @@ impl Partition {
             return false;
         };
         if store.has_room_to_follow() {
-            self.refusals = Refusals::None;
+            self.refusals = OnDemand::default();
             return false;
         }
         if entries.iter().any(|entry| entry.kind == EntryKind::Data) {
-            self.refusals = Refusals::AsFollower;
+            *self.refusals = Some(Refusals::AsFollower);
         }
         // Probes too, or each would bring the same records again. But not those beyond its end: they may
         // bring a base, which frees all that it has.
-        matches!(self.refusals, Refusals::AsFollower) && previous.index <= self.raft.last().index
+        matches!(*self.refusals, Some(Refusals::AsFollower))
+            && previous.index <= self.raft.last().index
     }
 }

@@ -13,7 +13,7 @@ use super::Partition;
 use crate::producer_state::ProducerError;
 
 /// What a leader has taken over.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Succession {
     /// The end of what earlier leaders have appended.
     end_offset: Offset,
@@ -38,8 +38,11 @@ impl Partition {
             return false;
         };
         let last = self.producers.last_offset_of(id);
+        let Some(succession) = &mut self.succession else {
+            return false;
+        };
         self.replicas.len() > 1
-            && last.is_some_and(|last| last < self.succession.end_offset)
-            && self.succession.excused.insert(id)
+            && last.is_some_and(|last| last < succession.end_offset)
+            && succession.excused.insert(id)
     }
 }

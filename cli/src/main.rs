@@ -1,5 +1,7 @@
 //! The `highwater` command: flags in, the libraries' work, words and exit codes out.
 
+#[cfg(feature = "jemalloc")]
+mod allocator;
 mod cluster;
 mod command;
 mod exit;

@@ -179,3 +179,21 @@ fn what_is_no_data_directory_is_code_3() {
         check_failure(&["log", action, empty], 3, "data directory");
     }
 }
+
+/// Options that jemalloc does not find are passed over in silence, and those that it does not know with a line on
+/// stderr.
+#[cfg(feature = "jemalloc")]
+#[test]
+fn the_allocator_takes_its_options() {
+    let output = Command::new(env!("CARGO_BIN_EXE_highwater"))
+        .arg("--version")
+        .env("_RJEM_MALLOC_CONF", "confirm_conf:true,abort_conf:true")
+        .output()
+        .unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{stderr}");
+    for option in ["background_thread:true", "tcache_ncached_max:"] {
+        let line = format!("Set conf value: {option}");
+        assert!(stderr.contains(&line), "{stderr}");
+    }
+}

@@ -511,6 +511,7 @@ impl Future for Driver {
             }
         };
         state.expire(now);
+        this.socket.expire(now);
         let more_goes = this.send(cx, state, now);
         let is_over = state.closed.is_some() || state.is_abandoned;
         if is_over && state.keys.is_empty() && this.unsent.is_none() {
@@ -534,7 +535,7 @@ impl Driver {
     ) -> io::Result<bool> {
         let mut bytes = 0;
         while bytes < TURN_BYTES {
-            let received = self.socket.poll_receive(cx, |meta, datagrams| {
+            let received = self.socket.poll_receive(cx, now, |meta, datagrams| {
                 bytes += meta.len.max(RECEIVED_BYTES_MIN);
                 state.receive(now, meta, datagrams);
             });
@@ -609,7 +610,9 @@ impl Driver {
 
     /// Has the task woken at the first deadline; whether that has passed.
     fn set_alarm(&mut self, cx: &mut Context<'_>, state: &State) -> bool {
-        let Some(&(deadline, _)) = state.deadlines.first() else {
+        let of_connections = state.deadlines.first().map(|&(deadline, _)| deadline);
+        let deadlines = of_connections.into_iter().chain(self.socket.deadline());
+        let Some(deadline) = deadlines.min() else {
             return false;
         };
         let deadline = deadline.into();

@@ -3,6 +3,7 @@
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quinn_proto::{EcnCodepoint, Transmit};
@@ -19,6 +20,9 @@ const PACKETS: usize = 4;
 
 /// How many buffers that are lent are looked at for one that came back.
 const LENT_MAX: usize = 64;
+
+/// How long those are kept after the last one was lent. They are up to 4 MiB, and quickly made again.
+pub(super) const LENT_KEPT: Duration = Duration::from_secs(10);
 
 /// What one system call sends, in bytes, less than the 64 KiB that IP takes with its headers.
 const SEND_BYTES: usize = 65_000;
@@ -84,6 +88,7 @@ impl Socket {
     pub(super) fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
+        now: Instant,
         mut take: impl FnMut(&RecvMeta, BytesMut),
     ) -> Poll<io::Result<()>> {
         let mut metas = [RecvMeta::default(); PACKETS];
@@ -105,9 +110,19 @@ impl Socket {
             }
         };
         for (at, meta) in metas[..received].iter().enumerate() {
-            take(meta, self.packets.take(at, meta.len));
+            take(meta, self.packets.take(now, at, meta.len));
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// When [`expire`](Socket::expire) has something to do.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.packets.kept_until
+    }
+
+    /// Lets go of the buffers of a load that is over. Those that are still read go with their last reader.
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.packets.expire(now);
     }
 }
 
@@ -136,6 +151,8 @@ struct Packets {
     free: [BytesMut; PACKETS],
     /// An empty part of each buffer that is with its readers, the last one last.
     lent: Vec<BytesMut>,
+    /// When those are forgotten, unless another is lent before.
+    kept_until: Option<Instant>,
 }
 
 impl Packets {
@@ -166,7 +183,7 @@ impl Packets {
     }
 
     /// The `len` bytes that have come into the buffer at `at`.
-    fn take(&mut self, at: usize, len: usize) -> BytesMut {
+    fn take(&mut self, now: Instant, at: usize, len: usize) -> BytesMut {
         if len < PACKET_BYTES / 2 {
             return BytesMut::from(&self.free[at][..len]);
         }
@@ -177,7 +194,14 @@ impl Packets {
         let mut rest = packet.split_off(len);
         rest.clear();
         self.lent.push(rest);
+        self.kept_until = Some(now + LENT_KEPT);
         packet
+    }
+
+    fn expire(&mut self, now: Instant) {
+        if self.kept_until.take_if(|until| *until <= now).is_some() {
+            self.lent.clear();
+        }
     }
 }
 
@@ -191,13 +215,13 @@ mod tests {
         packets.fill_up();
         packets.free[0][..3].copy_from_slice(b"old");
         let place = packets.free[0].as_ptr();
-        let first = packets.take(0, PACKET_BYTES);
+        let first = packets.take(Instant::now(), 0, PACKET_BYTES);
         let reader = first.freeze().slice(..3);
         packets.fill_up();
         assert!(packets.free.iter().all(|packet| packet.as_ptr() != place));
         assert_eq!(&reader[..], b"old");
         drop(reader);
-        let _second = packets.take(1, PACKET_BYTES / 2);
+        let _second = packets.take(Instant::now(), 1, PACKET_BYTES / 2);
         packets.fill_up();
         assert_eq!(packets.free[1].as_ptr(), place);
         assert_eq!(packets.free[1].len(), PACKET_BYTES);
@@ -207,7 +231,7 @@ mod tests {
     fn a_few_bytes_do_not_keep_a_buffer() {
         let mut packets = Packets::default();
         packets.fill_up();
-        let few = packets.take(0, 100);
+        let few = packets.take(Instant::now(), 0, 100);
         assert!(few.capacity() < PACKET_BYTES / 2);
         assert_eq!(packets.free[0].len(), PACKET_BYTES);
         assert!(packets.lent.is_empty());
@@ -219,8 +243,25 @@ mod tests {
         let mut kept = Vec::new();
         for _ in 0..LENT_MAX + 10 {
             packets.fill_up();
-            kept.push(packets.take(0, PACKET_BYTES));
+            kept.push(packets.take(Instant::now(), 0, PACKET_BYTES));
         }
         assert_eq!(packets.lent.len(), LENT_MAX);
+    }
+
+    #[test]
+    fn buffers_are_kept_until_none_has_been_lent_for_a_while() {
+        let mut packets = Packets::default();
+        let begun = Instant::now();
+        let later = begun + LENT_KEPT / 2;
+        packets.fill_up();
+        packets.take(begun, 0, PACKET_BYTES);
+        packets.take(later, 1, PACKET_BYTES);
+        packets.expire(begun + LENT_KEPT);
+        assert_eq!(packets.lent.len(), 2);
+        // Beats go on while a node rests.
+        packets.take(begun + LENT_KEPT, 2, 100);
+        packets.expire(later + LENT_KEPT);
+        assert!(packets.lent.is_empty());
+        assert_eq!(packets.kept_until, None);
     }
 }

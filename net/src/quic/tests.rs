@@ -176,6 +176,28 @@ async fn loopbacks_largest_datagram_is_tried_first() {
     }
 }
 
+/// Though nothing comes any more that would have the socket looked at.
+#[tokio::test]
+async fn a_socket_at_rest_lets_go_of_its_receive_buffers() {
+    let pair = Pair::new(Path::Loopback);
+    let (server, client) = pair.connect().await;
+    has_datagrams_of(&client, LOOPBACK_DATAGRAM_BYTES_MAX).await;
+    let (mut send, _receive) = client.open_bi().await.unwrap();
+    let mut sent = [message(1 << 20)];
+    send.write_all_chunks(&mut sent).await.unwrap();
+    drop(send);
+    let (_send, mut receive) = server.accept_bi().await.unwrap();
+    let mut chunk = [Bytes::new()];
+    let mut largest = Bytes::new();
+    while receive.read_chunks(&mut chunk).await.unwrap().is_some() {
+        largest = std::cmp::max_by_key(largest, std::mem::take(&mut chunk[0]), Bytes::len);
+    }
+    tokio::time::pause();
+    assert!(!largest.is_unique(), "the socket knows its buffer");
+    tokio::time::sleep(socket::LENT_KEPT + Duration::from_secs(1)).await;
+    assert!(largest.is_unique());
+}
+
 /// What a busy machine loses thrice is no reason to stay at small datagrams.
 #[tokio::test]
 async fn half_of_loopbacks_largest_datagram_is_tried_next() {

@@ -174,8 +174,8 @@ pub const OPTIONS: &[OptionDoc] = &[
                partitions its next write then waits for one read, and without a consumer it \
                leaves the cache that early. \
                Buffers' memory goes back to the system when it has been free for one to two \
-               times as long, and costs page faults when it is needed again. 0: the node keeps the \
-               most that it ever needed.",
+               times as long, and costs page faults when it is needed again. 0: partitions do not \
+               shrink, and the pool keeps the most buffers that it ever needed.",
     },
     OptionDoc {
         key: "limits.connections",

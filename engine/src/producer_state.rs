@@ -10,7 +10,7 @@
 //! what is forgotten for want of room ([`ProducerCount`]) depends on what else a shard has.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -18,11 +18,13 @@ use highwater_record::{BatchHeader, Offset, sequence_after};
 
 mod pair;
 mod snapshot;
+mod table;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use pair::{Packable, Pair};
 pub use snapshot::{PRODUCER_SNAPSHOT_VERSION, ProducerSnapshotError};
+use table::Table;
 
 /// How many batches of a producer are remembered. Kafka's number: a producer has at most this
 /// many requests in flight for a partition, so none that it may send again is older.
@@ -113,7 +115,7 @@ pub enum Verdict {
 }
 
 /// A batch that has been appended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RememberedBatch {
     /// The sequence number of its first record, not negative.
     pub first_sequence: i32,
@@ -204,10 +206,7 @@ impl Default for ProducerCount {
 /// The producers of one partition.
 #[derive(Debug)]
 pub struct ProducerStates {
-    producers: BTreeMap<i64, Producer>,
-    /// The producers in the order in which they last wrote: the base offset of a producer's last
-    /// batch, which no other producer's batch can have.
-    by_last_batch: BTreeMap<Offset, i64>,
+    producers: Table,
     /// The largest append time so far, in seconds. It never goes back, though leaders' clocks do.
     log_time: u32,
     /// How many stay, whatever their age: [`PRODUCERS_PER_PARTITION_KEPT`].
@@ -217,12 +216,30 @@ pub struct ProducerStates {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Producer {
+    id: i64,
     epoch: i16,
     /// From the oldest to the newest, all of `epoch`; 1 to [`PRODUCER_BATCHES_MAX`] of them.
     batches: VecDeque<RememberedBatch>,
 }
 
 impl Producer {
+    /// One whose first batch has yet to be [added](Self::add).
+    fn new(id: i64, epoch: i16) -> Producer {
+        let batches = VecDeque::with_capacity(PRODUCER_BATCHES_MAX);
+        Producer { id, epoch, batches }
+    }
+
+    fn add(&mut self, epoch: i16, batch: RememberedBatch) {
+        if self.epoch != epoch {
+            self.epoch = epoch;
+            self.batches.clear();
+        }
+        if self.batches.len() == PRODUCER_BATCHES_MAX {
+            self.batches.pop_front();
+        }
+        self.batches.push_back(batch);
+    }
+
     fn last(&self) -> &RememberedBatch {
         self.batches.back().expect("a producer is known by a batch")
     }
@@ -233,8 +250,7 @@ impl ProducerStates {
     #[must_use]
     pub fn new(count: ProducerCount) -> ProducerStates {
         ProducerStates {
-            producers: BTreeMap::new(),
-            by_last_batch: BTreeMap::new(),
+            producers: Table::default(),
             log_time: 0,
             kept: PRODUCERS_PER_PARTITION_KEPT,
             count,
@@ -250,11 +266,11 @@ impl ProducerStates {
     /// Whether none is.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.producers.is_empty()
+        self.len() == 0
     }
 
     pub(crate) fn last_batch_of(&self, id: i64) -> Option<&RememberedBatch> {
-        self.producers.get(&id).map(Producer::last)
+        self.producers.get(id).map(Producer::last)
     }
 
     /// Whether a batch may be appended next. Changes nothing: when it is appended,
@@ -264,7 +280,7 @@ impl ProducerStates {
     ///
     /// [`ProducerError`] if it must be refused.
     pub fn check(&self, batch: &ProducerFacts) -> Result<Verdict, ProducerError> {
-        let Some(producer) = self.producers.get(&batch.id) else {
+        let Some(producer) = self.producers.get(batch.id) else {
             return match batch.base_sequence {
                 0 => Ok(Verdict::Append),
                 _ => Err(ProducerError::UnknownProducer { id: batch.id }),
@@ -323,31 +339,21 @@ impl ProducerStates {
     }
 
     fn remember(&mut self, id: i64, epoch: i16, batch: RememberedBatch) {
-        if let Some((&last, _)) = self.by_last_batch.last_key_value() {
-            assert!(batch.base_offset > last, "the log only grows");
+        if let Some(last) = self.producers.newest().map(Producer::last) {
+            assert!(batch.base_offset > last.base_offset, "the log only grows");
         }
-        let producer = match self.producers.get_mut(&id) {
-            Some(producer) => {
-                self.by_last_batch.remove(&producer.last().base_offset);
-                producer
-            }
-            None => {
-                self.count.count.fetch_add(1, Ordering::Relaxed);
-                self.producers.entry(id).or_insert(Producer {
-                    epoch,
-                    batches: VecDeque::with_capacity(PRODUCER_BATCHES_MAX),
-                })
-            }
-        };
-        if producer.epoch != epoch {
-            producer.epoch = epoch;
-            producer.batches.clear();
+        if let Some(producer) = self.producers.renew(id) {
+            return producer.add(epoch, batch);
         }
-        if producer.batches.len() == PRODUCER_BATCHES_MAX {
-            producer.batches.pop_front();
-        }
-        producer.batches.push_back(batch);
-        self.by_last_batch.insert(batch.base_offset, id);
+        let mut producer = Producer::new(id, epoch);
+        producer.add(epoch, batch);
+        self.admit(producer);
+    }
+
+    /// Takes in one that is not known, and has written after all that are.
+    fn admit(&mut self, producer: Producer) {
+        self.count.count.fetch_add(1, Ordering::Relaxed);
+        self.producers.push(producer);
     }
 
     /// Forgets who has not written for [`PRODUCER_EXPIRATION_SECONDS`] of the log's time and is not
@@ -367,17 +373,12 @@ impl ProducerStates {
         if self.producers.len() <= kept {
             return None;
         }
-        let (_, id) = self.by_last_batch.first_key_value()?;
-        Some(self.producers[id].last().append_time)
+        Some(self.producers.by_age().next()?.last().append_time)
     }
 
     fn forget_oldest(&mut self) {
-        let (_, id) = self
-            .by_last_batch
-            .pop_first()
-            .expect("asked only while there are producers");
-        let known = self.producers.remove(&id);
-        assert!(known.is_some(), "both maps hold the same producers");
+        let oldest = self.producers.pop_oldest();
+        assert!(oldest.is_some(), "asked only while there are producers");
         self.count.count.fetch_sub(1, Ordering::Relaxed);
     }
 }

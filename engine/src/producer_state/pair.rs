@@ -1,6 +1,6 @@
 //! A partition's two states, which are one snapshot while it is idle.
 //!
-//! With one producer they take 1.9 KB, most of it the empty room of four trees. Their snapshot takes 161 bytes at most.
+//! With one producer they take 0.6 KB in five pieces. Their snapshot takes 161 bytes at most.
 
 use std::sync::atomic::Ordering;
 

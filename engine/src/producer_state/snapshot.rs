@@ -17,7 +17,6 @@
 //! There is no checksum: the file that holds it has one.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 
 use highwater_record::Offset;
 
@@ -62,8 +61,8 @@ impl ProducerStates {
         bytes.put_u16(PRODUCER_SNAPSHOT_VERSION);
         bytes.put_u32(self.log_time);
         bytes.put_u32(u32::try_from(self.producers.len()).expect("bounded per shard"));
-        for (id, producer) in &self.producers {
-            bytes.put_i64(*id);
+        for producer in self.producers.by_id() {
+            bytes.put_i64(producer.id);
             bytes.put_i16(producer.epoch);
             bytes.put_u8(u8::try_from(producer.batches.len()).expect("at most 5"));
             for batch in &producer.batches {
@@ -94,9 +93,10 @@ impl ProducerStates {
         }
         let mut states = ProducerStates::new(count);
         states.log_time = from.take_u32()?;
-        for _ in 0..from.take_u32()? {
-            let (id, producer) = decode_producer(from)?;
-            states.restore(id, producer)?;
+        let mut producers = decode_producers(from)?;
+        producers.sort_by_key(|it| it.last().base_offset);
+        for producer in producers {
+            states.restore(producer)?;
         }
         match bytes.len() {
             0 => Ok(states),
@@ -104,25 +104,32 @@ impl ProducerStates {
         }
     }
 
-    fn restore(&mut self, id: i64, producer: Producer) -> Result<(), ProducerSnapshotError> {
-        let impossible = |field| ProducerSnapshotError::Impossible { id, field };
-        if let Some((&last, _)) = self.producers.last_key_value()
-            && last >= id
-        {
-            return Err(impossible("place: ids ascend"));
-        }
-        let last_batch = producer.last().base_offset;
-        if self.by_last_batch.insert(last_batch, id).is_some() {
+    fn restore(&mut self, producer: Producer) -> Result<(), ProducerSnapshotError> {
+        let before = self.producers.newest().map(|it| it.last().base_offset);
+        if before == Some(producer.last().base_offset) {
             // Whatever was counted is counted off again when the state is dropped.
-            return Err(impossible("last batch: another producer's"));
+            let (id, field) = (producer.id, "last batch: another producer's");
+            return Err(ProducerSnapshotError::Impossible { id, field });
         }
-        self.count.count.fetch_add(1, Ordering::Relaxed);
-        self.producers.insert(id, producer);
+        self.admit(producer);
         Ok(())
     }
 }
 
-fn decode_producer(from: &mut &[u8]) -> Result<(i64, Producer), ProducerSnapshotError> {
+fn decode_producers(from: &mut &[u8]) -> Result<Vec<Producer>, ProducerSnapshotError> {
+    let mut producers = Vec::<Producer>::new();
+    for _ in 0..from.take_u32()? {
+        let producer = decode_producer(from)?;
+        if producers.last().is_some_and(|last| last.id >= producer.id) {
+            let (id, field) = (producer.id, "place: ids ascend");
+            return Err(ProducerSnapshotError::Impossible { id, field });
+        }
+        producers.push(producer);
+    }
+    Ok(producers)
+}
+
+fn decode_producer(from: &mut &[u8]) -> Result<Producer, ProducerSnapshotError> {
     let id = from.take_i64()?;
     let impossible = |field| ProducerSnapshotError::Impossible { id, field };
     let epoch = from.take_i16()?;
@@ -159,5 +166,5 @@ fn decode_producer(from: &mut &[u8]) -> Result<(i64, Producer), ProducerSnapshot
         }
         batches.push_back(batch);
     }
-    Ok((id, Producer { epoch, batches }))
+    Ok(Producer { id, epoch, batches })
 }

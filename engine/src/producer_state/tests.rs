@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use highwater_record::{Offset, sequence_after};
@@ -44,7 +45,7 @@ impl Log {
             Verdict::Append => {
                 let base = self.end;
                 self.states.appended(Some(&batch), base, 7, time);
-                self.end = self.states.producers[&batch.id].last().end_offset();
+                self.end = self.states.last_batch_of(batch.id).unwrap().end_offset();
                 Ok((verdict, base.0))
             }
         }
@@ -174,8 +175,8 @@ fn the_idle_are_forgotten_by_the_time_of_the_log() {
     log.states.appended(None, end, 0, later);
     assert_eq!(log.states.len(), 2);
     log.states.appended(None, end.advance(1), 0, later + 1);
-    assert!(!log.states.producers.contains_key(&1));
-    assert!(log.states.producers.contains_key(&2));
+    assert!(!remembered(&log.states).contains(&1));
+    assert!(remembered(&log.states).contains(&2));
     // A leader whose clock is behind brings nobody back and forgets nobody.
     log.states.appended(None, end.advance(2), 0, 5);
     assert_eq!(log.states.len(), 1);
@@ -206,7 +207,7 @@ fn those_who_wrote_last_are_remembered_though_a_clock_jumps_ahead() {
         .appended(None, log.end, 0, 1_000 + 2 * PRODUCER_EXPIRATION_SECONDS);
     log.end = log.end.advance(1);
     assert_eq!(log.states.len(), PRODUCERS_PER_PARTITION_KEPT);
-    assert!(!log.states.producers.contains_key(&0), "the oldest goes");
+    assert!(!remembered(&log.states).contains(&0), "the oldest goes");
     assert_eq!(log.repeats(facts(1, 0, 0, 1)), 1);
     log.appends(facts(1, 0, 1, 1));
 }
@@ -222,7 +223,7 @@ fn written(count: &ProducerCount, producers: Range<u32>) -> ProducerStates {
 }
 
 fn remembered(states: &ProducerStates) -> Vec<i64> {
-    states.producers.keys().copied().collect()
+    states.producers.by_id().iter().map(|it| it.id).collect()
 }
 
 #[test]
@@ -266,6 +267,17 @@ fn golden_snapshot() {
     ]
     .concat();
     assert_eq!(log.states.encode(), expected);
+}
+
+#[test]
+fn a_snapshot_keeps_the_order_in_which_many_producers_wrote() {
+    let ids = || (0..30).map(|nth| nth * 7 % 30);
+    let mut log = Log::new();
+    for id in ids() {
+        log.appends(facts(id, 0, 0, 1));
+    }
+    let states = ProducerStates::decode(&log.states.encode(), ProducerCount::default()).unwrap();
+    assert!(states.producers.by_age().map(|it| it.id).eq(ids()));
 }
 
 #[test]
@@ -406,7 +418,7 @@ proptest! {
         for step in steps {
             match step {
                 Step::Produce(id, epoch, count, shift) => {
-                    let known = log.states.producers.get(&id);
+                    let known = log.states.producers.get(id);
                     let next = match known {
                         Some(known) if known.epoch == epoch => known.last().last_sequence + 1,
                         _ => 0,

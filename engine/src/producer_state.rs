@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use highwater_record::{BatchHeader, Offset, sequence_after};
 
+mod packing;
 mod pair;
 mod snapshot;
 mod table;

@@ -28,7 +28,7 @@ mod on_demand;
 mod record;
 mod region;
 mod stamp;
-mod varint;
+pub mod varint;
 
 pub use allocator::{let_allocator_keep, shrink_if_sparse};
 pub use batch::{RecordBatch, Records, SplitBatches, split_buffer};

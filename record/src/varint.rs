@@ -5,14 +5,14 @@
 pub(crate) const VARINT_BYTES_MAX: usize = 5;
 
 /// The most bytes that a 64-bit varint takes.
-pub(crate) const VARLONG_BYTES_MAX: usize = 10;
+pub const VARLONG_BYTES_MAX: usize = 10;
 
 /// Takes a 64-bit varint off the front of `bytes`; nothing if it does not end within
 /// [`VARLONG_BYTES_MAX`] bytes or has more than 64 bits.
 ///
 /// Longer forms than needed are accepted, as Kafka does.
 #[inline]
-pub(crate) fn take_varlong(bytes: &mut &[u8]) -> Option<i64> {
+pub fn take_varlong(bytes: &mut &[u8]) -> Option<i64> {
     take(bytes, VARLONG_BYTES_MAX, 1)
 }
 
@@ -62,7 +62,7 @@ fn take_long(bytes: &mut &[u8], bytes_max: usize, last_max: u8) -> Option<i64> {
 ///
 /// If there is no room for it.
 #[inline]
-pub(crate) fn write_varlong(bytes: &mut [u8], at: usize, value: i64) -> usize {
+pub fn write_varlong(bytes: &mut [u8], at: usize, value: i64) -> usize {
     let [first, second, ..] = zigzag(value).to_le_bytes();
     match zigzag(value) {
         ..0x80 => {

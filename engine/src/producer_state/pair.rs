@@ -1,6 +1,6 @@
-//! A partition's two states, which are one snapshot while it is idle.
+//! A partition's two states, which are [packed](super::packing) as one while it is idle.
 //!
-//! With one producer they take 0.6 KB in five pieces. Their snapshot takes 161 bytes at most.
+//! With one producer they take 0.6 KB in five pieces. Packed, that is some 50 bytes in one.
 
 use std::sync::atomic::Ordering;
 
@@ -43,7 +43,7 @@ pub(crate) enum Packable {
 /// Two states that are equal.
 #[derive(Debug)]
 pub(crate) struct Packed {
-    snapshot: Box<[u8]>,
+    bytes: Box<[u8]>,
     /// Its part of the count.
     counted: usize,
     count: ProducerCount,
@@ -66,7 +66,12 @@ impl Packable {
         match self {
             Packable::Open(pair) => pair,
             Packable::Packed(packed) => {
-                *self = packed.unpack().into();
+                let (committed, appended) = (packed.unpack(), packed.unpack());
+                *self = Pair {
+                    committed,
+                    appended,
+                }
+                .into();
                 self.open()
             }
         }
@@ -76,11 +81,11 @@ impl Packable {
     pub(crate) fn pack(&mut self) {
         if let Packable::Open(pair) = self
             && pair.committed.len().max(pair.appended.len()) <= PACKED_MAX
-            && let snapshot = pair.committed.encode()
-            && snapshot == pair.appended.encode()
+            && let bytes = pair.committed.pack()
+            && bytes == pair.appended.pack()
         {
             let counted = 2 * pair.committed.len();
-            *self = Packable::Packed(Packed::new(&snapshot, counted, self.count().clone()));
+            *self = Packable::Packed(Packed::new(&bytes, counted, self.count().clone()));
         }
     }
 
@@ -88,7 +93,7 @@ impl Packable {
     pub(crate) fn snapshot(&self) -> Vec<u8> {
         match self {
             Packable::Open(pair) => pair.committed.encode(),
-            Packable::Packed(packed) => packed.unpack().committed.encode(),
+            Packable::Packed(packed) => packed.unpack().encode(),
         }
     }
 }
@@ -100,17 +105,17 @@ impl From<Pair> for Packable {
 }
 
 impl Packed {
-    fn new(snapshot: &[u8], counted: usize, count: ProducerCount) -> Packed {
+    fn new(bytes: &[u8], counted: usize, count: ProducerCount) -> Packed {
         count.count.fetch_add(counted, Ordering::Relaxed);
         Packed {
-            snapshot: snapshot.into(),
+            bytes: bytes.into(),
             counted,
             count,
         }
     }
 
-    fn unpack(&self) -> Pair {
-        Pair::decode(&self.snapshot, &self.count).expect("a state reads what it has written")
+    fn unpack(&self) -> ProducerStates {
+        ProducerStates::unpack(&self.bytes, self.count.clone())
     }
 }
 

@@ -290,7 +290,8 @@ impl Drop for Incoming {
 pub(super) struct State {
     quic: quinn_proto::Endpoint,
     /// Each as long as QUIC knows it or somebody holds it.
-    connections: Slab<Entry>,
+    /// Boxed: an entry takes 7 KB, and a slab keeps the places of as many as there ever were at once.
+    connections: Slab<Box<Entry>>,
     /// Where those are that QUIC knows.
     keys: HashMap<ConnectionHandle, usize>,
     /// Connections that may have something to send or to tell, each once.
@@ -314,7 +315,7 @@ pub(super) struct State {
 
 impl State {
     fn insert(&mut self, handle: ConnectionHandle, quic: quinn_proto::Connection) -> usize {
-        let key = self.connections.insert(Entry::new(handle, quic));
+        let key = self.connections.insert(Box::new(Entry::new(handle, quic)));
         self.keys.insert(handle, key);
         if self.has_ended {
             self.abort(key);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use highwater_consensus::NodeId;
 use highwater_protocol::ErrorCode;
 use highwater_record::LeaderEpoch;
+use rustc_hash::FxHashMap;
 
 use super::config::KafkaConfig;
 use crate::controller::{Controller, NodeRegistration, PartitionPlace, Topic};
@@ -27,7 +28,8 @@ const DEPARTURE: Duration = Duration::from_secs(5);
 pub(super) struct View {
     pub(super) config: KafkaConfig,
     pub(super) state: Controller,
-    leaders: BTreeMap<GroupId, LeaderHint>,
+    /// By hashes: a tree would grow while thousands elect, with its nodes scattered among what they free again.
+    leaders: FxHashMap<GroupId, LeaderHint>,
     /// This node among them.
     pub(super) reachable: BTreeSet<NodeId>,
     /// Nodes that have just been missed, and when their [`DEPARTURE`] ends.
@@ -42,7 +44,7 @@ impl View {
             reachable: BTreeSet::from([config.registration.node]),
             config,
             state: Controller::new(),
-            leaders: BTreeMap::new(),
+            leaders: FxHashMap::default(),
             departing: BTreeMap::new(),
             new_from: None,
         }

@@ -69,6 +69,10 @@ pub enum Event {
         /// Which.
         group: GroupId,
     },
+    /// The store has given back the room that its own queues took while many groups were busy at once. Its owner may do
+    /// likewise. This comes when groups [leave memory](crate::StoreConfig::tail_cache_idle), sixty times in that
+    /// time at most.
+    Shrunk,
     /// Something on the disk is not as it was written.
     Alarm(Alarm),
     /// A hole is being filled, and these entries are missing. Other replicas have them: whoever

@@ -330,6 +330,22 @@ fn a_group_shrinks_in_each_of_its_pauses() {
 }
 
 #[test]
+fn the_store_shrinks_once_for_groups_that_expire_together_though_another_stays_busy() {
+    let mut node = node_with_groups(100);
+    for _ in 0..2 {
+        (1..100).for_each(|nth| write_committed(&mut node, GroupId(GROUP.0 + nth), 100));
+        let mut shrunk_at = Vec::new();
+        for tenths in 1..=20 {
+            node.now += CACHE_IDLE / 10;
+            write_committed(&mut node, GROUP, 100);
+            let events = node.events.drain(..);
+            shrunk_at.extend(events.filter_map(|it| matches!(it, Event::Shrunk).then_some(tenths)));
+        }
+        assert_eq!(shrunk_at, [10]);
+    }
+}
+
+#[test]
 fn groups_that_fall_idle_one_after_the_other_do_not_each_wake_the_store() {
     let mut node = node_with_groups(100);
     for nth in 0..100 {

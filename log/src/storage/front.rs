@@ -113,6 +113,11 @@ impl Front {
         self.in_flight
     }
 
+    /// Keeps no room for more.
+    pub(super) fn shrink(&mut self) {
+        self.ready.shrink_to_fit();
+    }
+
     fn opened(&mut self, mut file: OpenFile, read_only: bool) -> Result<Output, StorageError> {
         let (len, inode) = (file.len(), file.inode);
         let mut others = self.ids.range((inode, FileId::MIN)..);

@@ -92,6 +92,9 @@ pub trait Storage {
     /// Operations submitted and not yet handed out by [`poll`](Self::poll).
     fn in_flight(&self) -> usize;
 
+    /// Gives back the room of queues that were longer once. Nothing that is in them is lost.
+    fn shrink(&mut self) {}
+
     /// What this storage has done since it was opened.
     fn counters(&self) -> Counters;
 }

@@ -134,6 +134,11 @@ impl Storage for PortableStorage {
         self.front.in_flight()
     }
 
+    fn shrink(&mut self) {
+        self.front.shrink();
+        self.queued.shrink_to_fit();
+    }
+
     fn counters(&self) -> Counters {
         self.front.counters
     }

@@ -137,6 +137,13 @@ impl Storage for RealStorage {
         }
     }
 
+    fn shrink(&mut self) {
+        match self {
+            Self::Uring(storage) => storage.shrink(),
+            Self::Portable(storage) => storage.shrink(),
+        }
+    }
+
     fn counters(&self) -> Counters {
         match self {
             Self::Uring(storage) => storage.counters(),

@@ -218,6 +218,12 @@ impl Storage for UringStorage {
         self.front.in_flight()
     }
 
+    fn shrink(&mut self) {
+        self.front.shrink();
+        self.queued.shrink_to_fit();
+        self.ring.waiting.shrink_to_fit();
+    }
+
     fn counters(&self) -> Counters {
         self.front.counters
     }

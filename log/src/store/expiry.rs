@@ -7,6 +7,8 @@
 //! entries are such pieces, too. So is its last block, but that takes a read to get back: a group that is written
 //! again keeps it until it expires. Then it [closes its files](super::descriptors), too.
 //!
+//! When groups expire, their burst is long over: then the queues shrink that all have in common.
+//!
 //! Reads and writes only note their time. A group is looked at when a step would be due had there been none
 //! since the last look, and one that has expired not at all.
 
@@ -50,6 +52,8 @@ pub(super) struct Expiring {
     looks: BTreeSet<(Duration, GroupId, Step)>,
     /// How many have left the cache since the last [sweep](Store::sweep_tail).
     left: usize,
+    /// The store's own queues do not shrink before this: they may be in use, and grow again.
+    next_shrink: Duration,
 }
 
 impl Expiring {
@@ -58,6 +62,7 @@ impl Expiring {
             after,
             looks: BTreeSet::new(),
             left: 0,
+            next_shrink: Duration::ZERO,
         }
     }
 
@@ -153,6 +158,21 @@ impl<S: Storage> Store<S> {
         if are_many && step == Step::Expire && self.can_give_way(group) {
             self.give_way(group);
         }
+        if step == Step::Expire && self.now >= self.expiring.next_shrink {
+            self.expiring.next_shrink = self.now + after / SHRINK_DIVISOR;
+            self.shrink_queues();
+        }
         is_first_pause.then_some((expires_at, Step::Expire))
+    }
+
+    fn shrink_queues(&mut self) {
+        self.storage.shrink();
+        self.actions.shrink_to_fit();
+        self.completions.shrink_to_fit();
+        self.waiting.shrink_to_fit();
+        self.idle.shrink_to_fit();
+        self.queued.shrink_to_fit();
+        self.events.shrink_to_fit();
+        self.events.push(Event::Shrunk);
     }
 }

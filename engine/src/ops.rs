@@ -545,6 +545,11 @@ impl OpQueue {
         OpQueue::default()
     }
 
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        self.asked.shrink_to_fit();
+    }
+
     /// Asks `op` of `group` and returns what its answer will be called.
     pub fn submit(&mut self, group: GroupId, op: Op) -> OpId {
         self.next += 1;

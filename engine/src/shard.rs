@@ -368,10 +368,27 @@ impl<S: Storage, V: Service> Shard<S, V> {
     fn take_events(&mut self, now: Now) {
         let mut events = std::mem::take(&mut self.events);
         self.store.poll(now.monotonic, &mut events);
+        let mut has_shrunk = false;
         for event in events.drain(..) {
+            has_shrunk |= matches!(event, Event::Shrunk);
             self.handle_event(now, event);
         }
         self.events = events;
+        if has_shrunk {
+            self.shrink();
+        }
+    }
+
+    /// Gives back the room that its queues took while many partitions were busy at once.
+    #[cold]
+    fn shrink(&mut self) {
+        self.inputs.shrink_to_fit();
+        self.outputs.shrink_to_fit();
+        self.events.shrink_to_fit();
+        self.effects.sends.shrink_to_fit();
+        self.ops.shrink();
+        self.timeouts.shrink();
+        self.windows.shrink();
     }
 
     fn handle_event(&mut self, now: Now, event: Event) {

@@ -94,6 +94,14 @@ impl Windows {
         }
     }
 
+    /// Keeps no room for more.
+    pub(crate) fn shrink(&mut self) {
+        for window in self.by_peer.values_mut() {
+            window.held.shrink_to_fit();
+            window.due.shrink_to_fit();
+        }
+    }
+
     /// Bytes on their way, to all peers together.
     pub(crate) fn bytes(&self) -> u64 {
         self.by_peer.values().map(|window| window.bytes).sum()

@@ -43,6 +43,11 @@ impl Timeouts {
         Some(group)
     }
 
+    /// Keeps no room for more.
+    pub(super) fn shrink(&mut self) {
+        self.by_group.shrink_to_fit();
+    }
+
     /// When the next group is due.
     pub(super) fn next(&self) -> Option<Duration> {
         self.by_time.first().map(|&(due, _)| due)

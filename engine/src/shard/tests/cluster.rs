@@ -35,6 +35,7 @@ pub(super) const PEER_WINDOW_BYTES: u64 = 2 << 20;
 pub(super) const BACKLOG_BYTES: usize = 1 << 20;
 pub(super) const ELECTIONS_AT_ONCE: NonZeroUsize = NonZeroUsize::new(2).unwrap();
 pub(super) const RESERVE_BYTES: u64 = 1 << 20;
+pub(super) const CACHE_IDLE: Duration = Duration::from_secs(60);
 
 /// The wall clock at the beginning, in milliseconds since the Unix epoch.
 const EPOCH_MS: i64 = 1_700_000_000_000;
@@ -140,6 +141,7 @@ fn open(
     let pool = BufferPool::new(Budget::new(BUDGET_BYTES), 4096);
     let config = StoreConfig {
         reserve_bytes: RESERVE_BYTES,
+        tail_cache_idle: Some(CACHE_IDLE),
         ..StoreConfig::default()
     };
     let groups = directory.groups();
@@ -247,7 +249,7 @@ impl Cluster {
         self.shard(id).push(create);
     }
 
-    fn shard(&mut self, id: NodeId) -> &mut Shard<Stalling, NoService> {
+    pub(super) fn shard(&mut self, id: NodeId) -> &mut Shard<Stalling, NoService> {
         &mut self.nodes.get_mut(&id).unwrap().shard
     }
 

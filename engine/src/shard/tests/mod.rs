@@ -8,6 +8,7 @@ mod counters;
 mod failover;
 mod first;
 mod holes;
+mod memory;
 mod preferred;
 mod quorum;
 mod reads;

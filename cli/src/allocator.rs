@@ -2,7 +2,7 @@
 //!
 //! glibc puts what lives long between what does not, and keeps the heap of a node's busiest moment. jemalloc keeps
 //! sizes apart, so that whole pages become free, and a thread of its own gives those back while the node rests
-//! (`docs/performance.md`, "Idle partitions").
+//! (`docs/performance/scale.md`, "Idle partitions").
 
 use std::ffi::{CStr, c_char};
 use std::sync::atomic::AtomicPtr;

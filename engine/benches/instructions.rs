@@ -1,7 +1,7 @@
 //! How many instructions the produce path takes, from a client's frame to its committed answer:
 //! counted by callgrind, so that a busy machine or a faster one gives the same number.
 //!
-//! `.ci/instructions.py` runs it and holds it against `instructions.txt`; docs/performance.md
+//! `.ci/instructions.py` runs it and holds it against `instructions.txt`; docs/performance/micro-benchmarks.md
 //! says how to read it.
 //!
 //! Callgrind's processor has no AVX-512, whatever the machine has: CRC-32C takes its path by

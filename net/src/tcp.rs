@@ -9,7 +9,7 @@ use socket2::{SockRef, Socket};
 /// Turns Nagle's algorithm off, since frames are whole when they are written; and on loopback pacing, too.
 ///
 /// Where BBR is the system's congestion control, a timer spaces the segments of each connection. Loopback has no
-/// queue that this would spare, and the timers take a quarter of what a byte costs (`docs/performance.md`, "Readers
+/// queue that this would spare, and the timers take a quarter of what a byte costs (`docs/performance/readers.md`, "Readers
 /// that catch up"). Any other path keeps what its administrator has chosen.
 ///
 /// # Errors

@@ -2,7 +2,7 @@
 //!
 //! The kernel takes 0.3 to 0.6 ms to copy a MiB into a socket, and a consumer that is behind asks for
 //! several. A produce needs four turns on two nodes, and each would wait behind such copies
-//! (`docs/performance.md`, "A reader far behind").
+//! (`docs/performance/readers.md`, "A reader far behind").
 //!
 //! Only the copy is done there. It is the connection's task that waits for room in a socket, so a client
 //! that does not read holds up no other.

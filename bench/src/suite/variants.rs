@@ -23,7 +23,7 @@ const SMALL_BATCH_BYTES: [usize; 2] = [64 << 10, 16 << 10];
 
 /// The files of each of many partitions, in bytes. A replica has three when it retains as little as it can, so all
 /// of them take 9 GB, about as much as the few have. Larger ones would cost fewer syncs, but a virtual disk is the
-/// slower the more of it is in use (`docs/performance.md`, "A machine that is not always there").
+/// slower the more of it is in use (`docs/performance/latency.md`, "A machine that is not always there").
 const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// How many warm-ups a new topic of many partitions is written to first: its files are small in the

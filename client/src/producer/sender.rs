@@ -39,7 +39,7 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// A request is for as many partitions as could fill it, or for so many while it has room for another full batch.
 /// With fewer, small batches for a distant broker wait for several round trips. With any number, a broker that is
-/// short of time gets more and smaller writes, and answers later still (`docs/performance.md`).
+/// short of time gets more and smaller writes, and answers later still (`docs/performance/failures.md`).
 const REQUEST_PARTITIONS: usize = 16;
 
 /// How often the sender looks for records that have waited too long.

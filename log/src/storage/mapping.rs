@@ -17,7 +17,7 @@ use super::lending::Listed;
 use super::{LARGE_FILE_BYTES, MappedFiles, Mapping, StorageError, check};
 
 /// How much of a file is read at once while writes go on, in bytes. Less keeps those waiting for
-/// hardly less, and takes readers more (`docs/performance.md`).
+/// hardly less, and takes readers more (`docs/performance/readers.md`).
 const PIECE_BYTES: usize = 512 << 10;
 
 /// A whole sealed file, mapped.

@@ -18,7 +18,7 @@ pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// How many times as long as the fastest one writes may take on average, before reads are spaced.
 const TOLERATED: u32 = 2;
 
-/// Pieces are so many times as far apart as writes take too long (`docs/performance.md`, "A reader far
+/// Pieces are so many times as far apart as writes take too long (`docs/performance/readers.md`, "A reader far
 /// behind").
 const GAIN: u32 = 2;
 

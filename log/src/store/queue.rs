@@ -9,7 +9,7 @@
 //! 5 ms does them side by side, and would rest for most of the time with as few as fill a fast one.
 //!
 //! Large writes are bounded by their bytes as well. A few keep a disk busy; more only stand in its queue, in front of
-//! every small write of other groups and of the journal. Here small ones pass them (`docs/performance.md`, "Too much").
+//! every small write of other groups and of the journal. Here small ones pass them (`docs/performance/overload.md`, "Too much").
 //! That bound does not go by the fastest write, which may have stood in the very queue that it allows.
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! A large file that nobody needs is cut down piece by piece before it is unlinked.
 //!
-//! To discard such files whole keeps some disks from all else for a second and more (`docs/performance.md`). Each
+//! To discard such files whole keeps some disks from all else for a second and more (`docs/performance/scale.md`). Each
 //! step here takes its turn among the [unlinks](super::unlinks), with a rest behind it.
 //!
 //! Only a [`Spare`] is cut: nobody maps it (RULES.md G-22), and no crash gives it back to its group.

@@ -3,7 +3,7 @@
 //! Where a file system is mounted with `discard`, the disk is told of each file that goes, and some do
 //! nothing else for milliseconds then, however small it was. Retention of a thousand partitions, or a
 //! topic that is deleted, took such a disk from all who wrote for many seconds
-//! (`docs/performance.md`).
+//! (`docs/performance/latency.md`).
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -20,7 +20,7 @@ pub use layers::{Layers, Origin};
 pub use options::{OPTIONS, OptionDoc, reference_page};
 
 /// The most shards that a node has unless it is told. All links end on the first one's thread, which bounds what
-/// more can bring (`docs/performance.md`, "More than one shard"); and an outbox has room for the windows of so many.
+/// more can bring (`docs/performance/scale.md`, "More than one shard"); and an outbox has room for the windows of so many.
 const CHOSEN_SHARDS_MAX: u16 = 4;
 
 /// Everything a node is told from outside.

@@ -32,7 +32,6 @@ mod memory;
 mod op;
 mod portable;
 mod real;
-mod stripes;
 mod system;
 mod uring;
 mod wake;

@@ -18,6 +18,7 @@ mod readers;
 mod reading;
 mod repair;
 mod retention;
+mod room;
 mod scrub;
 mod sealing;
 mod shrinking;
@@ -52,6 +53,7 @@ use pace::Spaced;
 use readers::Readers;
 use reading::ReadJob;
 use repair::RepairJob;
+use room::Room;
 use scrub::Scrub;
 use sealing::SealJob;
 use tail::Tail;
@@ -166,47 +168,6 @@ pub struct LogStart {
     pub log_start_offset: Offset,
     /// The epoch history before its first entry.
     pub epochs: Vec<Epoch>,
-}
-
-/// What is known of the room on the file system.
-#[derive(Debug, Clone, Copy, Default)]
-struct Room {
-    /// What was available when it was asked for last.
-    available: Option<u64>,
-    /// What groups had of it already then, and had not written to.
-    unwritten: u64,
-    /// Whether it is being asked for.
-    asking: bool,
-    /// When it is to be asked for again.
-    stale_at: Duration,
-    /// How many bytes had to be available for what was refused last; 0 once they are.
-    awaited: u64,
-    /// When idle groups gave up their next files last.
-    made_at: Option<Duration>,
-}
-
-impl Room {
-    /// Whether so many bytes are available, for all that is known.
-    fn has(&self, bytes: u64) -> bool {
-        self.available.is_none_or(|available| available >= bytes)
-    }
-
-    /// How large the next file may be of one of so many groups, in bytes, if it writes so much a
-    /// second, and all of them as much as that. What is made and not written may take a quarter of
-    /// what nobody has written to: one half of it in equal parts, the other by what each writes.
-    /// Thousands of idle groups would leave a busy one with small files otherwise. Beyond that there
-    /// is little, but not nothing: the smallest files would need too many syncs.
-    fn share(&self, groups: usize, rate: u64, rate_of_all: u64) -> u64 {
-        let Some(available) = self.available else {
-            return u64::MAX;
-        };
-        let most = available.saturating_add(self.unwritten) / 4;
-        let half = most.saturating_sub(self.unwritten).max(available / 32) / 2;
-        let groups = u64::try_from(groups.max(1)).expect("a count in memory");
-        let by_rate =
-            u128::from(half) * u128::from(rate) / u128::from(rate_of_all.max(rate).max(1));
-        half / groups + u64::try_from(by_rate).expect("no more than half")
-    }
 }
 
 /// The sync of a directory that the files of all groups go through: one at a time, for all who
@@ -854,51 +815,5 @@ impl<S: Storage> Store<S> {
     /// [`GroupError::UnknownGroup`].
     pub fn last(&self, group: GroupId) -> Result<EntryId, GroupError> {
         Ok(self.group(group)?.end.before)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const GIB: u64 = 1 << 30;
-
-    #[test]
-    fn a_busy_group_has_the_more_room_the_more_it_writes() {
-        let room = Room {
-            available: Some(80 * GIB),
-            ..Room::default()
-        };
-        assert_eq!(room.share(1, 0, 0), 10 * GIB);
-        assert_eq!(
-            room.share(1, 100, 0),
-            20 * GIB,
-            "all have not been counted yet"
-        );
-        assert_eq!(room.share(10_000, 10, 100), GIB + GIB / 1_000);
-        assert_eq!(room.share(10_000, 0, 100), GIB / 1_000);
-        assert_eq!(
-            Room::default().share(10_000, 0, 0),
-            u64::MAX,
-            "nobody has asked"
-        );
-    }
-
-    /// Else each generation of files took a quarter of what the one before it had left, until little
-    /// was written and the disk was full.
-    #[test]
-    fn what_is_made_and_not_written_takes_a_quarter_of_what_is_free() {
-        let of_all = |available, unwritten| {
-            let room = Room {
-                available: Some(available),
-                unwritten,
-                ..Room::default()
-            };
-            room.share(1, 1, 1)
-        };
-        assert_eq!(of_all(80 * GIB, 0), 20 * GIB);
-        assert_eq!(of_all(70 * GIB, 10 * GIB), 10 * GIB);
-        assert_eq!(of_all(64 * GIB, 16 * GIB), 4 * GIB);
-        assert_eq!(of_all(32 * GIB, 48 * GIB), GIB, "little, but not nothing");
     }
 }

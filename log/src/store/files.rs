@@ -1,8 +1,6 @@
 //! Files: made ahead of need, unlinked or recycled when nothing needs them, and removed with their
 //! group.
 
-use std::time::Duration;
-
 use highwater_record::Buffer;
 
 use super::again::pause_after;
@@ -11,7 +9,6 @@ use super::open::first_frame;
 use super::shrinking::goes_in_pieces;
 use super::{Action, Store};
 use crate::alarm::{Alarm, Damage};
-use crate::error::ReserveError;
 use crate::event::Event;
 use crate::format::identity::FileIdentity;
 use crate::group::descriptors::Permit;
@@ -20,8 +17,8 @@ use crate::group::segment::SegmentState;
 use crate::ids::{GroupId, Sequence};
 use crate::paths;
 use crate::prepare::{
-    Before, FULL_SAID_INTERVAL, Making, NO_SPACE_RETRY, Prepared, Preparing, ROOM_MADE_INTERVAL,
-    Source, Spare, Want, Zeroing, growth, next_size,
+    Before, Making, NO_SPACE_RETRY, Prepared, Preparing, Source, Spare, Want, Zeroing, growth,
+    next_size,
 };
 use crate::storage::{Op, Output, Preparation, Storage, StorageError};
 
@@ -65,12 +62,6 @@ pub(super) enum UnlinkStep {
     RemoveGroupDir,
     SyncGroups,
 }
-
-/// What is known of the room on the file system is believed for as long as a fast disk would take to fill that, at so
-/// many bytes a nanosecond, but within these bounds.
-const FILLED_PER_NANOSECOND: u64 = 4;
-const ROOM_AGE_MIN: Duration = Duration::from_millis(10);
-const ROOM_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Steps in the unlinking of a file that was kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -651,7 +642,7 @@ impl<S: Storage> Store<S> {
         }
     }
 
-    fn unlink_spares(&mut self, spares: &[Spare]) {
+    pub(super) fn unlink_spares(&mut self, spares: &[Spare]) {
         for &spare in spares {
             match goes_in_pieces(&self.config, &spare) {
                 true => self.shrink(spare),
@@ -694,24 +685,6 @@ impl<S: Storage> Store<S> {
             self.unlink_spares(&[spare]);
         }
     }
-
-    /// What is kept for later takes room that is needed now: old files, and those that idle groups
-    /// would begin next.
-    pub(super) fn make_room(&mut self) {
-        let spares = lock(&self.files).give_up();
-        self.unlink_spares(&spares);
-        let made_at = self.room.made_at;
-        if made_at.is_some_and(|at| self.now < at + ROOM_MADE_INTERVAL) {
-            return;
-        }
-        self.room.made_at = Some(self.now);
-        self.commons.disk().short_at = Some(self.now);
-        for state in self.groups.values_mut() {
-            if state.give_up_next_file(self.now) {
-                self.dirty.insert(state.id);
-            }
-        }
-    }
 }
 
 /// The first step in the making of a file, once its group has a directory.
@@ -731,124 +704,6 @@ impl<S: Storage> Store<S> {
         self.journal.bury(state.record, is_left);
         self.permits.forget(group);
         self.dirty.remove(&group);
-    }
-}
-
-/// Room.
-impl<S: Storage> Store<S> {
-    /// Whether there is room for `bytes` more of this group, beside what is staged: asked before
-    /// anything is proposed, since a full disk must refuse before it promises.
-    ///
-    /// # Errors
-    ///
-    /// [`ReserveError::NoSpace`]: retriable; reads go on.
-    pub fn reserve(&mut self, group: GroupId, bytes: usize) -> Result<(), ReserveError> {
-        if self.failed {
-            return Err(ReserveError::Failed);
-        }
-        self.ask_for_room();
-        let reserve = self.config.reserve_bytes;
-        let state = self.groups.get(&group).filter(|state| !state.dropping);
-        let state = state.ok_or(ReserveError::UnknownGroup(group))?;
-        let wanted = u64::try_from(bytes.saturating_add(state.unsynced_bytes)).unwrap_or(u64::MAX);
-        let in_active = state
-            .active
-            .as_ref()
-            .map_or(0, |active| active.len.saturating_sub(active.position));
-        let in_prepared = state.preparing.ready().map_or(0, Prepared::room);
-        // Next files are made ahead of need: who only looked at those would use up the reserve.
-        if in_active.saturating_add(in_prepared) / 2 >= wanted && self.room.has(reserve) {
-            return Ok(());
-        }
-        let available = match self.room.available {
-            Some(available) if !state.no_space => available.saturating_sub(reserve),
-            Some(_) => 0,
-            None if state.no_space => 0,
-            None => return Ok(()),
-        };
-        let last = state.segments.last().map(|last| Before {
-            len: last.len,
-            written: last.written_end,
-            age: None,
-        });
-        let share = self.room.share(self.groups.len(), 0, 0);
-        let most = state.config.segment_bytes.min(share);
-        let next = next_size(last, most, 0, wanted, 1);
-        if next > available {
-            self.room.awaited = reserve.saturating_add(next);
-            self.make_room();
-            self.say_full();
-            return Err(ReserveError::NoSpace {
-                wanted: next,
-                available,
-            });
-        }
-        Ok(())
-    }
-
-    /// Whether there is room for records that another replica has [reserved](Store::reserve) it for. These
-    /// may take half of the reserve, so that where disks are alike it is the leader that refuses.
-    pub fn has_room_to_follow(&mut self) -> bool {
-        if !self.failed {
-            self.ask_for_room();
-        }
-        let has_room = self.room.has(self.config.reserve_bytes / 2);
-        if !has_room {
-            self.room.awaited = self.room.awaited.max(self.config.reserve_bytes);
-            self.say_full();
-        }
-        has_room
-    }
-
-    /// For whoever reads logs, and not for every record that is refused.
-    pub(super) fn say_full(&mut self) {
-        if self
-            .full_said
-            .is_some_and(|at| self.now < at + FULL_SAID_INTERVAL)
-        {
-            return;
-        }
-        self.full_said = Some(self.now);
-        tracing::error!(
-            "the disk is full: nothing is appended until there is room again; reads go on"
-        );
-    }
-
-    /// Room may come while nobody asks for it, and the next who does is not to be refused on old news.
-    pub(super) fn watch_room(&mut self) {
-        if self.room_deadline().is_some_and(|at| self.now >= at) {
-            self.ask_for_room();
-        }
-    }
-
-    pub(super) fn room_deadline(&self) -> Option<Duration> {
-        (self.room.awaited > 0 && !self.room.asking).then(|| self.room.stale_at + ROOM_AGE_MAX)
-    }
-
-    fn ask_for_room(&mut self) {
-        if self.now >= self.room.stale_at && !self.room.asking {
-            self.room.asking = true;
-            self.room.stale_at = self.now + ROOM_AGE_MAX;
-            self.submit(Action::Room, Op::Space);
-        }
-    }
-
-    pub(super) fn room_completed(&mut self, result: Result<Output, StorageError>) {
-        self.room.asking = false;
-        if let Ok(Output::Space { available, .. }) = result {
-            self.room.available = Some(available);
-            if available >= self.room.awaited {
-                self.room.awaited = 0;
-            }
-            let lasts = Duration::from_nanos(available / FILLED_PER_NANOSECOND);
-            self.room.stale_at = self.now + lasts.clamp(ROOM_AGE_MIN, ROOM_AGE_MAX);
-            let of_each = self.groups.values().map(|state| state.unwritten_bytes());
-            self.room.unwritten = of_each.sum();
-            let spared = lock(&self.files).kept_bytes();
-            if available < self.config.reserve_bytes.saturating_add(spared) {
-                self.make_room();
-            }
-        }
     }
 }
 

@@ -130,6 +130,27 @@ fn gives_way(in_place_bytes: usize) {
     assert_eq!(node.read_all(GROUP).len(), 16);
 }
 
+/// The cache has what the disk was given: the body itself, or its copy.
+#[test]
+fn a_body_is_copied_only_if_it_is_small_beside_the_frame_that_it_came_in() {
+    const MIB: usize = 1 << 20;
+    let pool = BufferPool::new(Budget::new(64 * MIB), 4096);
+    let mut node = open_with_pool(&pool, StoreConfig::default());
+    // A full frame from a leader has four MiB, and the append that made it full.
+    for (body_bytes, is_copied) in [(MIB - 1_000, false), (MIB / 4, true)] {
+        let mut entry = node.next_entry(GROUP, 1, body_bytes);
+        let mut frame = pool.get(5 * MIB).unwrap();
+        frame.extend_from_slice(&entry.body);
+        entry.body = frame.freeze();
+        let came = entry.body.clone();
+        let write = node.write_id();
+        node.store.append(GROUP, write, &[entry]).unwrap();
+        node.settle();
+        let cached = node.read_all(GROUP).pop().unwrap().body;
+        assert_eq!(cached.as_ptr() != came.as_ptr(), is_copied, "{body_bytes}");
+    }
+}
+
 /// More bodies at once than a system call takes pieces: what is too many for one write goes into the next.
 #[test]
 fn a_write_has_no_more_pieces_than_may_be() {

@@ -50,6 +50,10 @@ impl GatheredFrame {
     }
 }
 
+/// How many times its own size a body may keep in the cache. A follower that is behind gets frames of somewhat
+/// more than four batches of a MiB, and has least time to copy them.
+const PINNED_TIMES_MAX: usize = 8;
+
 /// Which bodies the disk takes from where they lie in memory.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct InPlace {
@@ -63,7 +67,8 @@ impl InPlace {
     /// The longest lead of a frame with this body; 0 if that is to be copied: it is small, or small
     /// beside the memory that it would keep in the cache, or that lies anywhere.
     pub(super) fn lead_max(self, body: &Buffer) -> u16 {
-        let is_worth = body.len() >= self.bytes_min && body.pinned_bytes() / 4 <= body.len();
+        let is_worth =
+            body.len() >= self.bytes_min && body.pinned_bytes() / PINNED_TIMES_MAX <= body.len();
         match body.misalignment(self.align) {
             Some(_) if is_worth => u16::try_from(self.align - 1).unwrap_or(0),
             _ => 0,

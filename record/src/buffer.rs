@@ -316,8 +316,8 @@ impl BufferMut {
         self.end += bytes.len();
     }
 
-    /// Appends `bytes` past the processor's caches, if it can do that. That is faster where the buffer lies in
-    /// none of them; whoever reads the bytes next has them from main memory.
+    /// Appends `bytes` past the processor's caches, or on an older one without waiting for these. That is faster where
+    /// the buffer lies in none of them; whoever reads the bytes next may have them from main memory.
     ///
     /// # Panics
     ///

@@ -2,7 +2,7 @@
 //!
 //! The pool is far larger than these, so a large buffer lies in main memory when it is taken, and again
 //! when its last byte has come. Nothing here changes what is read or written, only how long that takes
-//! (`docs/performance.md`, "Memory that is cold"). It is done on x86-64, and measured on AMD's alone.
+//! (`docs/performance.md`, "Memory that is cold"). It is done on x86-64 alone.
 
 use crate::crc::crc32c_append;
 
@@ -14,11 +14,11 @@ pub(crate) fn prefetch(bytes: &[u8], at: usize) {
     }
 }
 
-/// Copies `from` over what `to` holds, without fetching that first where the processor can.
+/// Copies `from` over what `to` holds, which lies in no cache, without waiting for that where the processor can.
 ///
 /// An ordinary store reads the line that it falls into, which is half of what a copy into cold memory
-/// costs. These do not, and leave the line in no cache: they are for bytes that would have left it
-/// before they are read.
+/// costs. Newer processors are given stores that do not, and leave the line in no cache: so this is for bytes that
+/// would have left it before they are read. On older ones those are slower still, and lines are asked for ahead.
 ///
 /// # Panics
 ///
@@ -40,24 +40,79 @@ pub(super) fn copy_past_summed(to: &mut [u8], from: &[u8], crc: u32) -> u32 {
 
 #[cfg(all(target_arch = "x86_64", not(miri)))]
 mod processor {
-    use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch, _mm_sfence, _mm256_stream_si256};
+    use std::arch::x86_64::{
+        _MM_HINT_T0, _mm_crc32_u64, _mm_prefetch, _mm_sfence, _mm256_stream_si256,
+    };
 
+    use crate::crc::crc32c_combine;
     use crate::crc::fold::{Lanes, divide, fold, is_supported, load};
 
     /// Whole lines of the caches: one that is stored in part would have to be fetched after all.
     #[repr(C, align(64))]
     struct Stride(Lanes);
 
+    /// What the caches hold or lack as a whole, in bytes.
+    const LINE_BYTES: usize = 64;
+
+    /// How far ahead of a copy lines are asked for, in bytes: what it stores while main memory answers. Half
+    /// of it is too little, and twice as much no better.
+    const AHEAD_BYTES: usize = 2 << 10;
+
+    /// How many sums are kept side by side: the instruction takes three cycles, and one may begin in each.
+    const CHAINS: usize = 3;
+
     #[inline]
-    pub(super) fn prefetch(byte: &u8) {
-        // SAFETY: it takes SSE, which every x86-64 has.
-        unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(byte).cast()) };
+    pub(super) fn prefetch(address: *const u8) {
+        // SAFETY: it takes SSE, which every x86-64 has. It reads nothing and never faults, whatever the address.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(address.cast()) };
     }
 
-    /// Does nothing and gives nothing on processors before AMD's Zen 3 and Intel's Ice Lake.
+    /// Does nothing and gives nothing on processors without SSE 4.2.
     pub(super) fn copy_past_summed(to: &mut [u8], from: &[u8], crc: u32) -> Option<u32> {
+        // From AMD's Zen 3 and Intel's Ice Lake on.
+        by_strides(to, from, crc).or_else(|| by_lines(to, from, crc))
+    }
+
+    fn by_strides(to: &mut [u8], from: &[u8], crc: u32) -> Option<u32> {
         // SAFETY: the processor has just said that it has what the function takes.
         is_supported().then(|| unsafe { copy_by_strides(to, from, crc) })
+    }
+
+    pub(super) fn by_lines(to: &mut [u8], from: &[u8], crc: u32) -> Option<u32> {
+        // SAFETY: the processor has just said that it has what the function takes.
+        is_x86_feature_detected!("sse4.2").then(|| unsafe { copy_by_lines(to, from, crc) })
+    }
+
+    /// Each third of `from` has a sum of its own. A step copies three lines and sums one of each third, which takes
+    /// less than main memory needs for the next three. What is asked for behind `to` is the next piece's place.
+    #[target_feature(enable = "sse4.2")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "the upper half of a sum is zero"
+    )]
+    fn copy_by_lines(to: &mut [u8], from: &[u8], crc: u32) -> u32 {
+        assert_eq!(to.len(), from.len(), "a copy is as long as its original");
+        let count = from.len() / (CHAINS * LINE_BYTES);
+        let (body, tail) = to.split_at_mut(count * CHAINS * LINE_BYTES);
+        let (from_body, from_tail) = from.split_at(body.len());
+        let (to, _) = body.as_chunks_mut::<LINE_BYTES>();
+        let (from, _) = from_body.as_chunks::<LINE_BYTES>();
+        let mut remainders: [u64; CHAINS] = [(!crc).into(), u32::MAX.into(), u32::MAX.into()];
+        for step in 0..count {
+            for (nth, remainder) in remainders.iter_mut().enumerate() {
+                let line = step * CHAINS + nth;
+                to[line] = from[line];
+                prefetch(to[line].as_ptr().wrapping_add(AHEAD_BYTES));
+                for word in from[nth * count + step].as_chunks().0 {
+                    *remainder = _mm_crc32_u64(*remainder, u64::from_le_bytes(*word));
+                }
+            }
+        }
+        tail.copy_from_slice(from_tail);
+        let [first, second, third] = remainders.map(|remainder| !(remainder as u32));
+        let len = u64::try_from(count * LINE_BYTES).expect("a slice's length fits 64 bits");
+        let crc = crc32c_combine(crc32c_combine(first, second, len), third, len);
+        !divide(!crc, from_tail)
     }
 
     /// Main memory takes lines no faster than they are summed, so the sum costs nothing here.
@@ -88,7 +143,7 @@ mod processor {
 
 #[cfg(not(all(target_arch = "x86_64", not(miri))))]
 mod processor {
-    pub(super) const fn prefetch(_byte: &u8) {}
+    pub(super) const fn prefetch(_address: *const u8) {}
 
     pub(super) const fn copy_past_summed(_: &mut [u8], _: &[u8], _: u32) -> Option<u32> {
         None
@@ -118,6 +173,17 @@ mod tests {
 
     #[test]
     fn a_copy_that_sums_goes_on_with_the_sum_of_what_is_before_it() {
+        check_sums(|to, from, crc| Some(copy_past_summed(to, from, crc)));
+    }
+
+    #[test]
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    fn so_does_that_of_older_processors() {
+        check_sums(processor::by_lines);
+    }
+
+    /// Unless the processor cannot copy so.
+    fn check_sums(copy: fn(&mut [u8], &[u8], u32) -> Option<u32>) {
         let mut rng = fastrand::Rng::with_seed(1);
         let bytes: Vec<u8> = (0..1_200).map(|_| rng.u8(..)).collect();
         let mut memory = [0; 1_200];
@@ -128,7 +194,9 @@ mod tests {
                 let mut expected = [0; 1_200];
                 expected[at..at + len].copy_from_slice(from);
                 memory.fill(0);
-                let crc = copy_past_summed(&mut memory[at..at + len], from, crc32c(before));
+                let Some(crc) = copy(&mut memory[at..at + len], from, crc32c(before)) else {
+                    return;
+                };
                 assert_eq!(memory, expected, "{len} bytes at {at}");
                 assert_eq!(crc, crc32c(&bytes[..at % 7 + len]), "{len} bytes at {at}");
             }

@@ -3,7 +3,7 @@
 use crate::buffer::prefetch;
 use crate::error::{BatchError, RecordError, RecordField};
 use crate::header::{BatchHeader, TimestampType};
-use crate::varint::{take_varint, take_varlong};
+use crate::varint::{take_small, take_varint, take_varlong};
 
 /// From which size on the processor does not fetch the next records by itself, in bytes.
 const FAR_APART_BYTES: usize = 256;
@@ -187,7 +187,7 @@ impl<'a> RecordIter<'a> {
         }
     }
 
-    /// Takes a record without headers. Nothing if it is another one, or not well formed: then
+    /// Takes a record of less than a MiB without headers. Nothing if it is another one, or not well formed: then
     /// [`advance`](RecordIter::advance) says what is wrong. To make no errors here takes a third of the
     /// time.
     #[expect(
@@ -200,20 +200,13 @@ impl<'a> RecordIter<'a> {
             return None;
         }
         let mut rest = self.rest;
-        let length = usize::try_from(take_varint(&mut rest)?).ok()?;
-        let (record, rest) = rest.split_at_checked(length)?;
-        let mut record = record.get(1..)?;
+        let mut record = take_small_bytes(&mut rest)?.get(1..)?;
         let own = self
             .base_timestamp
             .checked_add(take_varlong(&mut record)?)?;
-        let offset_delta = u32::try_from(take_varint(&mut record)?).ok()?;
-        let (mut key, mut value) = (None, None);
-        for field in [&mut key, &mut value] {
-            match take_varint(&mut record)? {
-                -1 => {}
-                length => *field = Some(record.split_off(..usize::try_from(length).ok()?)?),
-            }
-        }
+        let offset_delta = take_small(&mut record)?;
+        let key = take_small_nullable(&mut record)?;
+        let value = take_small_nullable(&mut record)?;
         let in_order = (self.least_offset_delta..=self.last_offset_delta).contains(&offset_delta);
         // What is left is the number of headers.
         if !in_order || record != [0] {
@@ -340,6 +333,23 @@ impl<'a> Iterator for RecordIter<'a> {
 
 impl std::iter::FusedIterator for RecordIter<'_> {}
 
+#[inline]
+fn take_small_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(take_small(rest)?).ok()?;
+    rest.split_off(..length)
+}
+
+#[inline]
+fn take_small_nullable<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    /// -1, zigzagged.
+    const NULL: u8 = 1;
+    if let [NULL, behind @ ..] = *rest {
+        *rest = behind;
+        return Some(None);
+    }
+    take_small_bytes(rest).map(Some)
+}
+
 fn take_header<'a>(rest: &mut &'a [u8]) -> Result<Header<'a>, RecordError> {
     let key_length = take_length(rest, RecordField::HeaderKey)?;
     Ok(Header {
@@ -409,5 +419,26 @@ mod tests {
             let careful = std::iter::from_fn(|| careful.advance().transpose());
             assert_eq!(quick, careful.collect(), "{byte} at {at}");
         }
+    }
+
+    /// The quick way takes lengths and deltas of one, two and three bytes, and leaves longer ones.
+    #[test]
+    fn numbers_on_both_sides_of_each_width_are_read() {
+        let edges = [1 << 6, 1 << 13, 1 << 20].into_iter();
+        let lens = edges.flat_map(|edge: usize| edge - 12..=edge);
+        let mut written = vec![(None, None); 1 << 13];
+        written.extend(lens.flat_map(|len| [(Some(len), None), (None, Some(len))]));
+        let bytes = vec![0x80; 1 << 20];
+        let field = |len: Option<usize>| len.map(|len| &bytes[..len]);
+        let mut builder = RecordBatchBuilder::new(Compression::None, 1 << 25);
+        for &(key, value) in &written {
+            builder.append(0, field(key), field(value), &[]).unwrap();
+        }
+        let batch = builder.seal().unwrap();
+        let header = BatchHeader::read(&batch).unwrap();
+        let read = RecordIter::new(&header, &batch[BATCH_HEADER_BYTES..], 0).map(Result::unwrap);
+        let len = |field: Option<&[u8]>| field.map(<[u8]>::len);
+        let read = read.map(|record| (record.offset_delta, (len(record.key), len(record.value))));
+        assert!(read.eq((0..).zip(written)));
     }
 }

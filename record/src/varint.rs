@@ -27,21 +27,37 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<i32> {
 /// Takes a varint of at most `bytes_max` bytes, of which a last one is at most `last_max`.
 #[inline]
 fn take(bytes: &mut &[u8], bytes_max: usize, last_max: u8) -> Option<i64> {
-    // Nearly all are small: null, short lengths, deltas within a batch.
-    match **bytes {
-        [first, ref rest @ ..] if first < 0x80 => {
-            *bytes = rest;
-            Some(unzigzag(first.into()))
-        }
-        [first, second, ref rest @ ..] if second < 0x80 => {
-            *bytes = rest;
-            Some(unzigzag(u64::from(first & 0x7f) | u64::from(second) << 7))
-        }
-        _ => take_long(bytes, bytes_max, last_max),
+    let (value, rest) = match split_short(bytes) {
+        Some((short, rest)) => (short.into(), rest),
+        None => split_long(bytes, bytes_max, last_max)?,
+    };
+    *bytes = rest;
+    Some(unzigzag(value))
+}
+
+/// Takes a varint that is not negative and below 2^20; nothing if it is any other, or none.
+#[inline]
+pub(crate) fn take_small(bytes: &mut &[u8]) -> Option<u32> {
+    let (zigzag, rest) = split_short(bytes).filter(|(zigzag, _)| zigzag & 1 == 0)?;
+    *bytes = rest;
+    Some(zigzag >> 1)
+}
+
+/// A varint of up to three bytes, still zigzagged, and what follows it. Nearly all are: null, lengths, deltas
+/// within a batch.
+#[inline]
+fn split_short(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let low = |byte: u8| u32::from(byte & 0x7f);
+    match *bytes {
+        [a @ ..0x80, ref rest @ ..] => Some((low(a), rest)),
+        [a, b @ ..0x80, ref rest @ ..] => Some((low(a) | low(b) << 7, rest)),
+        [a, b, c @ ..0x80, ref rest @ ..] => Some((low(a) | low(b) << 7 | low(c) << 14, rest)),
+        _ => None,
     }
 }
 
-fn take_long(bytes: &mut &[u8], bytes_max: usize, last_max: u8) -> Option<i64> {
+/// The same of any length. Were it to move the caller's slice, that could not stay in registers.
+fn split_long(bytes: &[u8], bytes_max: usize, last_max: u8) -> Option<(u64, &[u8])> {
     let mut value = 0_u64;
     for (place, &byte) in bytes.iter().enumerate().take(bytes_max) {
         if place == bytes_max - 1 && byte > last_max {
@@ -49,8 +65,7 @@ fn take_long(bytes: &mut &[u8], bytes_max: usize, last_max: u8) -> Option<i64> {
         }
         value |= u64::from(byte & 0x7f) << (7 * place);
         if byte < 0x80 {
-            *bytes = &bytes[place + 1..];
-            return Some(unzigzag(value));
+            return Some((value, &bytes[place + 1..]));
         }
     }
     None

@@ -3,7 +3,7 @@
 //! - Memory: a [`BufferPool`] gives [`BufferMut`]s, which share what they hold as [`Buffer`]s;
 //!   all of it charged to a [`Budget`].
 //! - Reading: [`SplitBatches`] cuts a row of batches, [`RecordBatch::parse`] checks one whole,
-//!   [`RecordBatch::records`] goes through its records, decompressed within [`BatchLimits`].
+//!   [`RecordBatch::records`] goes through its records, decompressed within [`BatchLimits`]; [`CheckedRecords`] keeps them.
 //! - Writing: a [`RecordBatchBuilder`] seals records as a batch, a [`PlainBatch`] writes those that are all at hand
 //!   into the caller's memory; [`stamp`] and its neighbours change header fields later without touching records.
 //!
@@ -16,6 +16,7 @@ mod batch;
 mod budget;
 mod buffer;
 mod builder;
+mod checked;
 mod compression;
 mod crc;
 mod error;
@@ -37,6 +38,7 @@ pub use buffer::{
     ALIGNMENT_MAX, ALIGNMENT_MIN, BUFFER_BYTES_MAX, BlockId, Buffer, BufferMut, BufferPool,
 };
 pub use builder::{AppendError, PlainBatch, PlainBatchError, RecordBatchBuilder, SealError};
+pub use checked::CheckedRecords;
 pub use compression::{Compression, UnknownCompression};
 pub use crc::{PartSums, crc32c, crc32c_combine};
 pub use error::{BatchError, DecompressError, ProducedBatchError, RecordError, RecordField};

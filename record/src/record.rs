@@ -152,6 +152,7 @@ pub struct RecordIter<'a> {
 }
 
 impl<'a> RecordIter<'a> {
+    #[inline]
     pub(crate) fn new(header: &BatchHeader, body: &'a [u8], headers_max: u32) -> RecordIter<'a> {
         let append_time = match header.timestamp_type() {
             TimestampType::CreateTime => None,
@@ -185,6 +186,19 @@ impl<'a> RecordIter<'a> {
             latest = latest.max(Some(timestamp));
             look_ahead(self.rest, left - self.rest.len());
         }
+    }
+
+    /// The next record, which an earlier walk has found there and well formed.
+    #[inline]
+    pub(crate) fn take_checked(&mut self) -> Record<'a> {
+        let record = self.next().and_then(Result::ok);
+        record.expect("it was checked before")
+    }
+
+    /// How many bytes the records have that were not taken yet.
+    #[inline]
+    pub(crate) fn bytes_left(&self) -> usize {
+        self.rest.len()
     }
 
     /// Takes a record of less than a MiB without headers. Nothing if it is another one, or not well formed: then

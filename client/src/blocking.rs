@@ -29,8 +29,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use crate::{
-    CallError, ConsumeError, ConsumedRecord, ConsumerBuilder, Delivery, ProduceError,
-    ProducerBuilder, Record, StartAt,
+    CallError, ConsumeError, ConsumedBatch, ConsumedRecord, ConsumerBuilder, Delivery,
+    ProduceError, ProducerBuilder, Record, StartAt,
 };
 
 /// The client could not be started.
@@ -213,6 +213,14 @@ impl Consumer {
     /// As [`crate::Consumer::recv`].
     pub fn recv(&mut self) -> Result<ConsumedRecord, ConsumeError> {
         self.engine.wait(self.consumer.recv())
+    }
+
+    /// The next records of one partition; waits for one. See [`crate::Consumer::recv_batch`].
+    ///
+    /// # Errors
+    /// As [`crate::Consumer::recv`].
+    pub fn recv_batch(&mut self) -> Result<ConsumedBatch, ConsumeError> {
+        self.engine.wait(self.consumer.recv_batch())
     }
 
     /// The next record, if one comes in time.

@@ -28,7 +28,9 @@ mod transport;
 pub use admin::{Admin, ClusterDescription, ConfigChange, ConfigEntry, NewTopic};
 pub use client::{Client, ClientBuilder};
 pub use cluster::{Broker, PartitionDescription, TopicDescription};
-pub use consumer::{ConsumedRecord, Consumer, ConsumerBuilder, OutOfRange, StartAt};
+pub use consumer::{
+    BorrowedRecord, ConsumedBatch, ConsumedRecord, Consumer, ConsumerBuilder, OutOfRange, StartAt,
+};
 pub use error::{
     AdminError, CallError, ConnectError, ConsumeError, IoFailure, MetadataError, ProduceError,
 };
@@ -39,4 +41,6 @@ pub use transport::{ChunkWriter, Link, Tcp, Transport};
 
 pub use highwater_net::{Datagrams, Trust};
 pub use highwater_protocol::{ApiKey, ErrorCode};
-pub use highwater_record::{Compression, InvalidTopicName, Offset, TopicName, TopicPartition};
+pub use highwater_record::{
+    Compression, Header, Headers, InvalidTopicName, Offset, TopicName, TopicPartition,
+};

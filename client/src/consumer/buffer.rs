@@ -1,11 +1,9 @@
 //! Fetched bytes, and the records in them.
 
-use bytes::Bytes;
-use highwater_record::{BatchError, BatchLimits, Headers, Offset, RecordBatch, TopicPartition};
 use std::borrow::Cow;
-use std::collections::VecDeque;
 
-use super::ConsumedRecord;
+use bytes::Bytes;
+use highwater_record::{BatchError, BatchLimits, CheckedRecords, Offset, RecordBatch};
 
 /// Record batches of one partition as they came, one behind the other.
 #[derive(Debug)]
@@ -18,9 +16,9 @@ pub(super) struct Fetched {
 pub(super) enum NextBatch {
     /// The bytes are used up, or the rest is a batch that was cut off.
     End,
-    /// A batch: its records from the position on, and the position behind it.
+    /// A batch: its records from the position on, if there are any, and the position behind it.
     Records {
-        records: VecDeque<ConsumedRecord>,
+        records: Option<CheckedRecords>,
         end: Offset,
     },
 }
@@ -42,7 +40,6 @@ impl Fetched {
     /// brokers send whole batches. Control batches hold nothing for readers.
     pub(super) fn next_batch(
         &mut self,
-        partition: &TopicPartition,
         position: Offset,
         limits: &BatchLimits,
     ) -> Result<NextBatch, BatchError> {
@@ -54,8 +51,8 @@ impl Fetched {
         let batch = RecordBatch::open(&bytes, limits)?;
         let end = batch.header().end_offset();
         let records = match batch.header().is_control() || end <= position {
-            true => VecDeque::new(),
-            false => records(&bytes, &batch, partition, position, limits)?,
+            true => None,
+            false => records(&bytes, &batch, position, limits)?,
         };
         self.bytes = self.bytes.slice(length..);
         Ok(NextBatch::Records { records, end })
@@ -71,57 +68,26 @@ fn whole_length(bytes: &[u8]) -> Option<usize> {
     (length <= bytes.len()).then_some(length)
 }
 
-/// For how many bytes there is room for a record before it is seen. Smaller ones find theirs as
-/// they come, so that no count is believed.
-const BYTES_PER_RECORD: usize = 64;
-
 fn records(
     bytes: &Bytes,
     batch: &RecordBatch<'_>,
-    partition: &TopicPartition,
     position: Offset,
     limits: &BatchLimits,
-) -> Result<VecDeque<ConsumedRecord>, BatchError> {
+) -> Result<Option<CheckedRecords>, BatchError> {
     let body = match batch.decompressed(limits)? {
         Cow::Borrowed(body) => bytes.slice_ref(body),
         Cow::Owned(body) => Bytes::from(body),
     };
-    let share = |part: &[u8]| body.slice_ref(part);
-    let base = batch.header().base_offset();
-    let count = usize::try_from(batch.header().records_count()).unwrap_or(usize::MAX);
-    let mut records = VecDeque::with_capacity(count.min(body.len() / BYTES_PER_RECORD));
-    for record in batch.records_in(&body, limits) {
-        let record = record?;
-        let offset = base.advance(record.offset_delta.into());
-        if offset < position {
-            continue;
-        }
-        records.push_back(ConsumedRecord {
-            partition: partition.clone(),
-            offset,
-            timestamp_ms: record.timestamp,
-            key: record.key.map(share),
-            value: record.value.map(share),
-            headers: match record.headers.is_empty() {
-                true => Vec::new(),
-                false => headers(record.headers, share),
-            },
-        });
-    }
-    Ok(records)
-}
-
-fn headers(headers: Headers<'_>, share: impl Fn(&[u8]) -> Bytes) -> Vec<(Bytes, Option<Bytes>)> {
-    let headers = headers.iter();
-    headers
-        .map(|header| (share(header.key), header.value.map(&share)))
-        .collect()
+    let mut records = CheckedRecords::new(*batch.header(), body, limits)?;
+    records.skip_to(position);
+    Ok((!records.is_empty()).then_some(records))
 }
 
 #[cfg(test)]
 mod tests {
-    use highwater_record::{Compression, Header, RecordBatchBuilder, TopicName, stamp};
+    use highwater_record::{Compression, Header, RecordBatchBuilder, TopicPartition, stamp};
 
+    use super::super::{ConsumedBatch, ConsumedRecord};
     use super::*;
 
     fn batch(compression: Compression, base: u64, values: &[&str]) -> Vec<u8> {
@@ -141,15 +107,27 @@ mod tests {
         bytes
     }
 
-    fn partition() -> TopicPartition {
-        TopicPartition {
-            topic: TopicName::new("t").unwrap(),
-            partition: 3,
-        }
+    fn read(fetched: &mut Fetched, position: u64) -> Result<NextBatch, BatchError> {
+        fetched.next_batch(Offset(position), &BatchLimits::consumer())
     }
 
-    fn read(fetched: &mut Fetched, position: u64) -> Result<NextBatch, BatchError> {
-        fetched.next_batch(&partition(), Offset(position), &BatchLimits::consumer())
+    /// The records of the next batch, which are the same borrowed and taken off, and its end.
+    fn open(fetched: &mut Fetched, position: u64) -> (Vec<ConsumedRecord>, Offset) {
+        let Ok(NextBatch::Records { records, end }) = read(fetched, position) else {
+            panic!("a batch");
+        };
+        let whole = ConsumedBatch::new(TopicPartition::new("t", 3).unwrap(), records.unwrap());
+        let mut batch = whole.clone();
+        let taken: Vec<_> = std::iter::from_fn(|| batch.pop_front()).collect();
+        assert_eq!((whole.len(), whole.end_offset()), (taken.len(), end));
+        for (borrowed, taken) in whole.iter().zip(&taken) {
+            assert_eq!(borrowed.offset, taken.offset);
+            assert_eq!(borrowed.timestamp_ms, taken.timestamp_ms);
+            assert_eq!(borrowed.key, taken.key.as_deref());
+            assert_eq!(borrowed.value, taken.value.as_deref());
+            assert_eq!(borrowed.headers.len(), taken.headers.len());
+        }
+        (taken, end)
     }
 
     #[test]
@@ -160,9 +138,7 @@ mod tests {
                 batch(compression, 13, &["d"]),
             ];
             let mut fetched = Fetched::new(Bytes::from(row.concat()));
-            let Ok(NextBatch::Records { records, end }) = read(&mut fetched, 11) else {
-                panic!("a batch");
-            };
+            let (records, end) = open(&mut fetched, 11);
             assert_eq!(end, Offset(13));
             let seen: Vec<_> = records
                 .iter()
@@ -173,10 +149,8 @@ mod tests {
                 records[0].headers,
                 [("h".into(), Some("1".into())), ("h".into(), None)]
             );
-            assert!(matches!(
-                read(&mut fetched, 13),
-                Ok(NextBatch::Records { records, end }) if records.len() == 1 && end == Offset(14)
-            ));
+            let (records, end) = open(&mut fetched, 13);
+            assert_eq!((records.len(), end), (1, Offset(14)));
             assert!(matches!(read(&mut fetched, 14), Ok(NextBatch::End)));
         }
     }

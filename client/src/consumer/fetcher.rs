@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use self::session::Session;
 use super::buffer::{Fetched, NextBatch};
-use super::{ConsumedRecord, ConsumerOptions, StartAt};
+use super::{ConsumedBatch, ConsumedRecord, ConsumerOptions, StartAt};
 use crate::cluster::{Backoff, Cluster, Lane, Metadata, TopicDescription};
 use crate::connection::Connection;
 use crate::error::{CallError, ConnectError, ConsumeError};
@@ -136,9 +136,9 @@ pub(super) struct Fetcher {
     sessions: BTreeMap<i32, Session>,
     /// The partition whose turn it is.
     current: Option<TopicPartition>,
-    /// Its records of the batch that was opened last. They are given out before anything else is
+    /// What is left of its batch that was opened last, if anything. That is given out before anything else is
     /// looked at.
-    opened: VecDeque<ConsumedRecord>,
+    opened: Option<ConsumedBatch>,
     /// How many batches are opened before it looks again what could be asked for, unless something
     /// happens or none is left.
     batches_until_ask: usize,
@@ -249,7 +249,7 @@ impl Fetcher {
             partitions: BTreeMap::new(),
             sessions: BTreeMap::new(),
             current: None,
-            opened: VecDeque::new(),
+            opened: None,
             batches_until_ask: 0,
             next_epoch: 0,
             fetching: BTreeMap::new(),
@@ -276,7 +276,7 @@ impl Fetcher {
         }
         self.partitions.remove(partition);
         if self.current.as_ref() == Some(partition) {
-            self.opened.clear();
+            self.opened = None;
         }
     }
 
@@ -319,9 +319,9 @@ impl Fetcher {
     }
 
     pub(super) fn position(&self, partition: &TopicPartition) -> Option<Offset> {
-        let opened = self.opened.front();
-        match opened.filter(|record| record.partition == *partition) {
-            Some(record) => Some(record.offset),
+        let opened = self.opened.as_ref();
+        match opened.filter(|batch| batch.partition() == partition) {
+            Some(batch) => batch.first_offset(),
             None => self.get(partition)?.position(),
         }
     }
@@ -330,16 +330,36 @@ impl Fetcher {
         self.get(partition)?.high_watermark
     }
 
-    /// The next record. Takes the answers that have come, asks for more where there is room, and
-    /// opens batches as they are needed.
+    #[inline]
     pub(super) fn poll_record(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<ConsumedRecord, ConsumeError>> {
-        // The usual way, and the quick one: a batch is open.
-        if let Some(record) = self.opened.pop_front() {
-            return Poll::Ready(Ok(record));
+        loop {
+            if let Some(record) = self.opened.as_mut().and_then(ConsumedBatch::pop_front) {
+                // It would keep a whole response for as long as the caller stays away.
+                self.opened.take_if(|batch| batch.is_empty());
+                return Poll::Ready(Ok(record));
+            }
+            ready!(self.poll_open(context))?;
         }
+    }
+
+    pub(super) fn poll_batch(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<ConsumedBatch, ConsumeError>> {
+        loop {
+            if let Some(batch) = self.opened.take() {
+                return Poll::Ready(Ok(batch));
+            }
+            ready!(self.poll_open(context))?;
+        }
+    }
+
+    /// Opens the next batch, perhaps one with nothing to give out. Takes the answers that have come, and
+    /// asks for more where there is room.
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConsumeError>> {
         if self.all().all(BTreeMap::is_empty) {
             return Poll::Ready(Err(ConsumeError::NothingAssigned));
         }
@@ -363,9 +383,7 @@ impl Fetcher {
                     if fetches_ahead {
                         ready!(pin!(yield_now()).poll(context));
                     }
-                    if let Some(record) = self.opened.pop_front() {
-                        return Poll::Ready(Ok(record));
-                    }
+                    return Poll::Ready(Ok(()));
                 }
                 Some(Err(error)) => return Poll::Ready(Err(error)),
                 None if !asks || fetches_ahead => self.batches_until_ask = 0,
@@ -399,9 +417,9 @@ impl Fetcher {
         };
         let offset = assigned.opened_to;
         let epoch = self.next_epoch;
-        match fetched.next_batch(&partition, offset, &self.limits) {
+        match fetched.next_batch(offset, &self.limits) {
             Ok(NextBatch::Records { records, end }) => {
-                self.opened = records;
+                self.opened = records.map(|it| ConsumedBatch::new(partition, it));
                 assigned.opened_to = end.max(offset);
             }
             Ok(NextBatch::End) => {

@@ -1,5 +1,6 @@
 //! Reading records.
 
+mod batch;
 mod buffer;
 mod fetcher;
 mod position;
@@ -10,7 +11,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_core::Stream;
 use highwater_record::{Offset, TopicName, TopicPartition};
 
@@ -20,24 +20,8 @@ use crate::error::{ConsumeError, MetadataError};
 
 use fetcher::Fetcher;
 
+pub use batch::{BorrowedRecord, ConsumedBatch, ConsumedRecord};
 pub use position::StartAt;
-
-/// A record that was read. Key, value and headers share the memory of what was fetched.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConsumedRecord {
-    /// From which partition.
-    pub partition: TopicPartition,
-    /// At which offset.
-    pub offset: Offset,
-    /// In milliseconds since the Unix epoch, -1 if there is none.
-    pub timestamp_ms: i64,
-    /// The key, or null.
-    pub key: Option<Bytes>,
-    /// The value, or null.
-    pub value: Option<Bytes>,
-    /// The headers, in order, duplicates too.
-    pub headers: Vec<(Bytes, Option<Bytes>)>,
-}
 
 /// What happens when a position is outside of what its partition holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -268,6 +252,26 @@ impl Consumer {
     /// for ever. A topic that was deleted is waited for alike.
     pub async fn recv(&mut self) -> Result<ConsumedRecord, ConsumeError> {
         std::future::poll_fn(|context| self.fetcher.poll_record(context)).await
+    }
+
+    /// The next records of one partition, at least one: what is left of a batch. The position is behind them then.
+    ///
+    /// For whoever only looks at records: they are not made one by one, which is most of what a small one costs.
+    /// It may be dropped and called again, and take turns with [`recv`](Consumer::recv), without missing any.
+    ///
+    /// ```no_run
+    /// # async fn run(mut consumer: highwater_client::Consumer) -> Result<(), highwater_client::ConsumeError> {
+    /// let batch = consumer.recv_batch().await?;
+    /// let tombstones = batch.iter().filter(|record| record.value.is_none()).count();
+    /// println!("{tombstones} in {} before {}", batch.partition(), batch.end_offset());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`recv`](Consumer::recv).
+    pub async fn recv_batch(&mut self) -> Result<ConsumedBatch, ConsumeError> {
+        std::future::poll_fn(|context| self.fetcher.poll_batch(context)).await
     }
 }
 

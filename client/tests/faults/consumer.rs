@@ -48,6 +48,42 @@ async fn a_consumer_misses_and_doubles_nothing() {
 }
 
 #[tokio::test]
+async fn records_and_batches_may_be_taken_in_turns() {
+    let cluster = Cluster::start(3, &[("t", 2)], 1).await;
+    let client = connect(&cluster).await;
+    let producer = client.producer().batch_bytes(200).build();
+    send_numbers(&producer, 2, 0..1_000).await;
+    producer.flush().await;
+    cluster.set_faults(ALL_FAULTS);
+    let mut consumer = client.consumer().partition_bytes_max(500).build();
+    let start = StartAt::Offset(Offset(1));
+    consumer.assign_topic(&topic(), start).await.unwrap();
+    let mut read: [Vec<Vec<u8>>; 2] = Default::default();
+    let mut rng = fastrand::Rng::with_seed(1);
+    while read.iter().any(|values| values.len() < 499) {
+        let (from, values) = if rng.bool() {
+            let record = consumer.recv().await.unwrap();
+            (record.partition, vec![record.value.unwrap().to_vec()])
+        } else {
+            let batch = consumer.recv_batch().await.unwrap();
+            let last = batch.iter().last().expect("no batch is empty");
+            assert_eq!(batch.end_offset(), last.offset.next());
+            let values = batch.iter().map(|record| record.value.unwrap().to_vec());
+            (batch.partition().clone(), values.collect())
+        };
+        let read = &mut read[usize::try_from(from.partition).unwrap()];
+        read.extend(values);
+        let position = Offset(1 + u64::try_from(read.len()).unwrap());
+        assert_eq!(consumer.position(&from), Some(position));
+    }
+    for (index, read) in read.into_iter().enumerate() {
+        let sent = (index + 2..1_000).step_by(2);
+        let sent: Vec<_> = sent.map(|number| number.to_string().into_bytes()).collect();
+        assert_eq!(read, sent);
+    }
+}
+
+#[tokio::test]
 async fn out_of_range_is_an_error_or_goes_where_it_was_told() {
     let cluster = Cluster::start(1, &[("t", 1)], 1).await;
     let client = connect(&cluster).await;

@@ -16,9 +16,6 @@ use crate::progress::Progress;
 /// How long nothing may come before it is given up, at least; at most it is twice that.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// After how many records it is told how far the load is: nobody looks at each.
-const TOLD_EVERY: u64 = 256;
-
 /// What to read.
 #[derive(Debug, Clone)]
 pub struct ConsumeLoad {
@@ -92,7 +89,7 @@ pub async fn consume(client: &Client, load: &ConsumeLoad) -> Result<ConsumeRepor
             ),
         }
     }
-    let Read { records, bytes, .. } = read;
+    let Read { records, bytes } = read;
     let elapsed = start.elapsed();
     let used = cpus.used()?;
     Ok(ConsumeReport {
@@ -114,7 +111,6 @@ pub async fn consume(client: &Client, load: &ConsumeLoad) -> Result<ConsumeRepor
 struct Read {
     records: u64,
     bytes: u64,
-    told_bytes: u64,
 }
 
 impl Read {
@@ -125,23 +121,16 @@ impl Read {
         consumer: &mut Consumer,
         progress: &Progress,
     ) -> Result<()> {
-        // Many records of a partition come one behind the other: its end is looked up once for these.
-        let (mut partition, mut end) = (None, None);
         while !ends.is_empty() {
-            let record = consumer.recv().await?;
-            let fields = [&record.key, &record.value].into_iter().flatten();
-            self.bytes += u64::try_from(fields.map(|field| field.len()).sum::<usize>())?;
-            self.records += 1;
-            if self.records.is_multiple_of(TOLD_EVERY) {
-                progress.add(self.bytes - self.told_bytes);
-                self.told_bytes = self.bytes;
-            }
-            if partition != Some(record.partition.partition) {
-                partition = Some(record.partition.partition);
-                end = ends.get(&record.partition).copied();
-            }
-            if end.is_some_and(|end| record.offset.next() >= end) {
-                ends.remove(&record.partition);
+            let batch = consumer.recv_batch().await?;
+            let fields = batch.iter().flat_map(|record| [record.key, record.value]);
+            let bytes = u64::try_from(fields.flatten().map(<[u8]>::len).sum::<usize>())?;
+            self.bytes += bytes;
+            self.records += u64::try_from(batch.len())?;
+            progress.add(bytes);
+            let end = ends.get(batch.partition());
+            if end.is_some_and(|end| batch.end_offset() >= *end) {
+                ends.remove(batch.partition());
             }
         }
         Ok(())

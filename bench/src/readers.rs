@@ -142,7 +142,7 @@ async fn read(
     let mut counted = Counted::default();
     let (mut seen, mut sent, mut deadline) = (0_u64, None, Instant::now());
     while sent.is_none_or(|sent| seen < sent) {
-        let record = tokio::select! {
+        let batch = tokio::select! {
             told = &mut expected, if sent.is_none() => {
                 // The sender says why it has ended without a number.
                 sent = Some(told.context("sending has failed")?);
@@ -152,15 +152,17 @@ async fn read(
             () = sleep_until(deadline), if sent.is_some() => {
                 bail!("{seen} records were read, of {}", sent.unwrap_or_default());
             }
-            record = consumer.recv() => record?,
+            batch = consumer.recv_batch() => batch?,
         };
-        let Some(intended) = stamps.read(record.value.as_ref()) else {
-            continue;
-        };
-        seen += 1;
-        let bytes = record.value.map_or(0, |value| value.len());
-        let bytes = u64::try_from(bytes).expect("lengths fit into 64 bits");
-        counted.add(&counting, (intended, Instant::now()), 1, bytes);
+        let now = Instant::now();
+        for value in batch.iter().filter_map(|record| record.value) {
+            let Some(intended) = stamps.read(value) else {
+                continue;
+            };
+            seen += 1;
+            let bytes = u64::try_from(value.len()).expect("lengths fit into 64 bits");
+            counted.add(&counting, (intended, now), 1, bytes);
+        }
     }
     Ok(counted)
 }

@@ -34,8 +34,8 @@ impl Stamps {
     }
 
     /// When a record of this run was to be sent; none of another's.
-    pub(crate) fn read(&self, value: Option<&Bytes>) -> Option<Instant> {
-        let (of, nanos) = value?.first_chunk::<STAMP_BYTES>()?.split_first_chunk()?;
+    pub(crate) fn read(&self, value: &[u8]) -> Option<Instant> {
+        let (of, nanos) = value.first_chunk::<STAMP_BYTES>()?.split_first_chunk()?;
         let is_ours = u64::from_be_bytes(*of) == self.run;
         let nanos = u64::from_be_bytes(nanos.try_into().ok()?);
         is_ours.then(|| self.start.checked_add(Duration::from_nanos(nanos)))?
@@ -53,9 +53,8 @@ mod tests {
         let intended = start + Duration::from_micros(1_500);
         let value = ours.put(intended, &[0xA5; 20]);
         assert_eq!(value.len(), 20);
-        assert_eq!(ours.read(Some(&value)), Some(intended));
-        assert_eq!(others.read(Some(&value)), None);
-        assert_eq!(ours.read(Some(&value.slice(..15))), None);
-        assert_eq!(ours.read(None), None);
+        assert_eq!(ours.read(&value), Some(intended));
+        assert_eq!(others.read(&value), None);
+        assert_eq!(ours.read(&value[..15]), None);
     }
 }

@@ -1,6 +1,6 @@
 //! How `consume` writes records: by a format for people and pipes, or as JSON.
 
-use highwater_client::ConsumedRecord;
+use highwater_client::{BorrowedRecord, Headers, TopicPartition};
 use serde_json::{Map, Value, json};
 
 /// What `%` and `\` mean in a format; shown by `--help`.
@@ -58,17 +58,22 @@ impl Format {
     }
 
     /// Writes a record behind what is in `line`.
-    pub(crate) fn write(&self, record: &ConsumedRecord, line: &mut Vec<u8>) {
+    pub(crate) fn write(
+        &self,
+        from: &TopicPartition,
+        record: &BorrowedRecord<'_>,
+        line: &mut Vec<u8>,
+    ) {
         for part in &self.parts {
             match part {
                 Part::Text(text) => line.extend_from_slice(text),
-                Part::Key => line.extend_from_slice(record.key.as_deref().unwrap_or_default()),
-                Part::Value => line.extend_from_slice(record.value.as_deref().unwrap_or_default()),
+                Part::Key => line.extend_from_slice(record.key.unwrap_or_default()),
+                Part::Value => line.extend_from_slice(record.value.unwrap_or_default()),
                 Part::Offset => put(line, record.offset),
-                Part::Partition => put(line, record.partition.partition),
+                Part::Partition => put(line, from.partition),
                 Part::Timestamp => put(line, record.timestamp_ms),
-                Part::Topic => put(line, &record.partition.topic),
-                Part::Headers => write_headers(record, line),
+                Part::Topic => put(line, &from.topic),
+                Part::Headers => write_headers(record.headers, line),
             }
         }
     }
@@ -78,13 +83,13 @@ fn put(line: &mut Vec<u8>, value: impl ToString) {
     line.extend_from_slice(value.to_string().as_bytes());
 }
 
-fn write_headers(record: &ConsumedRecord, line: &mut Vec<u8>) {
-    for (number, (name, value)) in record.headers.iter().enumerate() {
+fn write_headers(headers: Headers<'_>, line: &mut Vec<u8>) {
+    for (number, header) in headers.iter().enumerate() {
         if number > 0 {
             line.push(b',');
         }
-        line.extend_from_slice(name);
-        if let Some(value) = value {
+        line.extend_from_slice(header.key);
+        if let Some(value) = header.value {
             line.push(b'=');
             line.extend_from_slice(value);
         }
@@ -156,21 +161,21 @@ pub(crate) fn unescape(text: &str) -> Result<String, String> {
 }
 
 /// A record as a JSON object. What is no UTF-8 is given in hex, under a name that says so.
-pub(crate) fn json_of(record: &ConsumedRecord) -> Value {
+pub(crate) fn json_of(from: &TopicPartition, record: &BorrowedRecord<'_>) -> Value {
     let mut object = Map::new();
     let mut put = |name: &str, value: Value| object.insert(name.to_owned(), value);
-    put("topic", json!(record.partition.topic.as_str()));
-    put("partition", json!(record.partition.partition));
+    put("topic", json!(from.topic.as_str()));
+    put("partition", json!(from.partition));
     put("offset", json!(record.offset.0));
     put("timestamp", json!(record.timestamp_ms));
-    put_bytes(&mut object, "key", record.key.as_deref());
-    put_bytes(&mut object, "value", record.value.as_deref());
+    put_bytes(&mut object, "key", record.key);
+    put_bytes(&mut object, "value", record.value);
     if !record.headers.is_empty() {
-        let headers = record.headers.iter().map(|(name, value)| {
-            let mut header = Map::new();
-            put_bytes(&mut header, "name", Some(name));
-            put_bytes(&mut header, "value", value.as_deref());
-            Value::Object(header)
+        let headers = record.headers.iter().map(|header| {
+            let mut object = Map::new();
+            put_bytes(&mut object, "name", Some(header.key));
+            put_bytes(&mut object, "value", header.value);
+            Value::Object(object)
         });
         object.insert("headers".to_owned(), headers.collect());
     }
@@ -196,33 +201,49 @@ fn hex(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use highwater_client::{Offset, TopicName, TopicPartition};
+    use highwater_client::{Compression, Header, Offset};
+    use highwater_record::{BatchLimits, RecordBatch, RecordBatchBuilder};
 
     use super::*;
 
-    fn record() -> ConsumedRecord {
-        ConsumedRecord {
-            partition: TopicPartition {
-                topic: TopicName::new("flights").unwrap(),
-                partition: 3,
-            },
+    type Fields<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, &'a [Header<'a>]);
+
+    /// What `show` makes of a record with this key, value and headers.
+    fn shown<T>(
+        (key, value, headers): Fields<'_>,
+        show: impl FnOnce(&TopicPartition, &BorrowedRecord<'_>) -> T,
+    ) -> T {
+        // Headers are had from a batch only.
+        let mut builder = RecordBatchBuilder::new(Compression::None, 1 << 10);
+        builder.append(0, None, None, headers).unwrap();
+        let (bytes, limits) = (builder.seal().unwrap(), BatchLimits::default());
+        let batch = RecordBatch::open(&bytes, &limits).unwrap();
+        let mut records = batch.records_in(batch.body(), &limits);
+        let record = BorrowedRecord {
             offset: Offset(42),
             timestamp_ms: 1_357_034_400_000,
-            key: Some("UA".into()),
-            value: Some("UA,1545".into()),
-            headers: vec![
-                ("a".into(), Some("1".into())),
-                ("b".into(), None),
-                ("a".into(), Some("2".into())),
-            ],
-        }
+            key,
+            value,
+            headers: records.next().unwrap().unwrap().headers,
+        };
+        show(&TopicPartition::new("flights", 3).unwrap(), &record)
+    }
+
+    fn line(format: &str, fields: Fields<'_>) -> String {
+        let (format, mut line) = (Format::parse(format).unwrap(), Vec::new());
+        shown(fields, |from, record| format.write(from, record, &mut line));
+        String::from_utf8(line).unwrap()
     }
 
     #[track_caller]
     fn check(format: &str, expected: &str) {
-        let mut line = Vec::new();
-        Format::parse(format).unwrap().write(&record(), &mut line);
-        assert_eq!(String::from_utf8(line).unwrap(), expected);
+        let headers = [
+            Header::new("a", Some(b"1")),
+            Header::new("b", None),
+            Header::new("a", Some(b"2")),
+        ];
+        let fields: Fields<'_> = (Some(b"UA"), Some(b"UA,1545"), &headers);
+        assert_eq!(line(format, fields), expected);
     }
 
     #[test]
@@ -237,11 +258,7 @@ mod tests {
 
     #[test]
     fn null_is_written_as_nothing() {
-        let mut record = record();
-        (record.key, record.value) = (None, None);
-        let mut line = Vec::new();
-        Format::parse("[%k|%v]").unwrap().write(&record, &mut line);
-        assert_eq!(line, b"[|]\n");
+        assert_eq!(line("[%k|%v]", (None, None, &[])), "[|]\n");
     }
 
     #[test]
@@ -261,17 +278,15 @@ mod tests {
 
     #[test]
     fn json_tells_null_text_and_bytes_apart() {
-        let mut record = record();
-        record.value = Some(vec![0xff, 0x00].into());
-        record.headers.clear();
         assert_eq!(
-            json_of(&record),
+            shown((Some(b"UA"), Some(&[0xff, 0x00]), &[]), json_of),
             json!({
                 "topic": "flights", "partition": 3, "offset": 42,
                 "timestamp": 1_357_034_400_000_i64, "key": "UA", "value_hex": "ff00",
             })
         );
-        record.value = None;
-        assert_eq!(json_of(&record)["value"], Value::Null);
+        let object = shown((None, None, &[Header::new("a", None)]), json_of);
+        assert_eq!(object.get("value"), Some(&Value::Null));
+        assert_eq!(object["headers"], json!([{"name": "a", "value": null}]));
     }
 }

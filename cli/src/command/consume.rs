@@ -8,7 +8,8 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use highwater_client::{
-    Admin, Client, ConsumedRecord, Consumer, Offset, OutOfRange, StartAt, TopicName, TopicPartition,
+    Admin, BorrowedRecord, Client, ConsumedBatch, Consumer, Offset, OutOfRange, StartAt, TopicName,
+    TopicPartition,
 };
 
 use crate::cluster::{ClusterArguments, topic_name};
@@ -115,15 +116,21 @@ impl Arguments {
         let (mut consumer, mut ends) = self.assign(&client).await?;
         let mut left = self.count.unwrap_or(u64::MAX);
         while left > 0 && !ends.is_reached() {
-            let Some(record) = reading.next(&mut consumer, &mut ends).await? else {
+            let Some(batch) = reading.next(&mut consumer, &mut ends).await? else {
                 continue;
             };
-            if !ends.takes(&record) {
-                consumer.unassign(&record.partition);
-                continue;
+            let partition = batch.partition();
+            let end = ends.reach(partition, batch.end_offset());
+            for record in batch.iter() {
+                if left == 0 || end.is_some_and(|end| record.offset >= end) {
+                    break;
+                }
+                reading.print(partition, &record, &self.format, printer)?;
+                left -= 1;
             }
-            reading.print(&record, &self.format, printer)?;
-            left -= 1;
+            if end.is_some() {
+                consumer.unassign(partition);
+            }
         }
         Ok(())
     }
@@ -191,18 +198,15 @@ impl Ends {
         self.0.as_ref().is_some_and(BTreeMap::is_empty)
     }
 
-    /// Whether a record lies before its partition's end. The last one strikes that out, as does any behind it.
-    fn takes(&mut self, record: &ConsumedRecord) -> bool {
-        let Some(ends) = &mut self.0 else {
-            return true;
-        };
-        let Some(&end) = ends.get(&record.partition) else {
-            return false;
-        };
-        if record.offset.next() >= end {
-            ends.remove(&record.partition);
+    /// A partition is read up to `position`. If that is as far as is wanted, strikes it out and gives its end: nothing
+    /// from there on is printed.
+    fn reach(&mut self, partition: &TopicPartition, position: Offset) -> Option<Offset> {
+        let ends = self.0.as_mut()?;
+        match ends.get(partition) {
+            Some(&end) if position < end => None,
+            Some(_) => ends.remove(partition),
+            None => Some(Offset::ZERO),
         }
-        record.offset < end
     }
 
     /// Strikes out what is read up to its end without a record there.
@@ -225,19 +229,19 @@ struct Reading {
 }
 
 impl Reading {
-    /// The next record. While none is at hand, what was printed is written, and now and then it
+    /// The next batch. While none is at hand, what was printed is written, and now and then it
     /// gives nothing.
     async fn next(
         &mut self,
         consumer: &mut Consumer,
         ends: &mut Ends,
-    ) -> Result<Option<ConsumedRecord>, Failure> {
-        if let Some(record) = at_hand(consumer.recv()).await {
-            return Ok(Some(record?));
+    ) -> Result<Option<ConsumedBatch>, Failure> {
+        if let Some(batch) = at_hand(consumer.recv_batch()).await {
+            return Ok(Some(batch?));
         }
         self.write()?;
-        match tokio::time::timeout(END_CHECK, consumer.recv()).await {
-            Ok(record) => Ok(Some(record?)),
+        match tokio::time::timeout(END_CHECK, consumer.recv_batch()).await {
+            Ok(batch) => Ok(Some(batch?)),
             Err(_) => {
                 ends.check(consumer);
                 Ok(None)
@@ -247,20 +251,21 @@ impl Reading {
 
     fn print(
         &mut self,
-        record: &ConsumedRecord,
+        partition: &TopicPartition,
+        record: &BorrowedRecord<'_>,
         format: &Format,
         printer: Printer,
     ) -> Result<(), Failure> {
         if printer.is_json() {
-            let object = format::json_of(record).to_string();
+            let object = format::json_of(partition, record).to_string();
             self.lines.extend_from_slice(object.as_bytes());
             self.lines.push(b'\n');
         } else {
-            format.write(record, &mut self.lines);
+            format.write(partition, record, &mut self.lines);
         }
-        let bytes = [&record.key, &record.value].into_iter().flatten();
-        let bytes = bytes.map(|bytes| bytes.len()).sum();
-        self.tally.add(&record.partition, record.offset, bytes);
+        let bytes = [record.key, record.value].into_iter().flatten();
+        let bytes = bytes.map(<[u8]>::len).sum();
+        self.tally.add(partition, record.offset, bytes);
         if self.lines.len() >= WRITE_BYTES {
             self.write()?;
         }
@@ -320,22 +325,16 @@ mod tests {
             topic: TopicName::new("flights").unwrap(),
             partition,
         };
-        let record = |partition, offset| ConsumedRecord {
-            partition: at(partition),
-            offset: Offset(offset),
-            timestamp_ms: 0,
-            key: None,
-            value: None,
-            headers: Vec::new(),
-        };
         let mut ends = Ends(Some([(at(0), Offset(2)), (at(1), Offset(1))].into()));
-        assert!(ends.takes(&record(0, 0)) && ends.takes(&record(1, 0)));
+        assert_eq!(ends.reach(&at(0), Offset(1)), None);
+        assert_eq!(ends.reach(&at(1), Offset(1)), Some(Offset(1)));
         assert!(!ends.is_reached());
-        assert!(!ends.takes(&record(1, 1)), "that came after the start");
-        assert!(ends.takes(&record(0, 1)) && ends.is_reached());
-        // The last offset was a transaction's marker.
-        let mut ends = Ends(Some([(at(0), Offset(2))].into()));
-        assert!(!ends.takes(&record(0, 2)) && ends.is_reached());
+        let later = ends.reach(&at(1), Offset(2));
+        assert_eq!(later, Some(Offset::ZERO), "that came after the start");
+        // Offset 1 was a transaction's marker, and this batch begins behind it.
+        assert_eq!(ends.reach(&at(0), Offset(5)), Some(Offset(2)));
+        assert!(ends.is_reached());
+        assert_eq!(Ends(None).reach(&at(0), Offset::MAX), None);
         assert!(!Ends(None).is_reached());
     }
 }

@@ -5,7 +5,7 @@ mod plain;
 pub use plain::{PlainBatch, PlainBatchError};
 
 use crate::compression::{Compression, compress};
-use crate::crc::crc32c;
+use crate::crc::{PIECE_BYTES, crc32c, crc32c_append, crc32c_combine};
 use crate::header::ProducerStamp;
 use crate::layout::{
     ATTRIBUTES, BASE_OFFSET, BASE_SEQUENCE, BASE_TIMESTAMP, BATCH_HEADER_BYTES, BATCH_LENGTH,
@@ -43,6 +43,8 @@ pub struct RecordBatchBuilder {
     bytes_max: usize,
     /// The header's place, filled when sealed, and the records, not compressed.
     bytes: Vec<u8>,
+    /// Nothing of records that are to be compressed.
+    summed: Summed,
     count: u32,
     base_timestamp: i64,
     max_timestamp: i64,
@@ -97,6 +99,7 @@ impl RecordBatchBuilder {
             compression,
             bytes_max: bytes_max.min(BATCH_BYTES_CEILING),
             bytes: vec![0; BATCH_HEADER_BYTES],
+            summed: Summed::default(),
             count: 0,
             base_timestamp: -1,
             max_timestamp: -1,
@@ -146,6 +149,9 @@ impl RecordBatchBuilder {
         self.admit(record_bytes)?;
         self.make_room(record_bytes);
         content.put(len, &mut self.bytes);
+        if self.compression == Compression::None {
+            self.summed.keep_up(&self.bytes[BATCH_HEADER_BYTES..]);
+        }
         self.max_timestamp = match self.count {
             0 => timestamp,
             _ => self.max_timestamp.max(timestamp),
@@ -238,7 +244,7 @@ impl RecordBatchBuilder {
             max_timestamp: self.max_timestamp,
             producer: self.producer,
         };
-        head.write(&mut self.bytes);
+        head.write(&mut self.bytes, self.summed);
         if self.bytes.capacity() / 2 > self.bytes.len() {
             self.bytes.shrink_to_fit();
         }
@@ -254,6 +260,36 @@ impl RecordBatchBuilder {
     }
 }
 
+/// The CRC-32C of the first of a batch's records, taken while the processor's caches held them: a batch that
+/// has waited for its broker would be read from main memory.
+#[derive(Debug, Clone, Copy, Default)]
+struct Summed {
+    bytes: usize,
+    crc: u32,
+}
+
+impl Summed {
+    /// Sums what is new in `records`, if that is worth a call.
+    #[inline]
+    fn keep_up(&mut self, records: &[u8]) {
+        if records.len() - self.bytes >= PIECE_BYTES {
+            self.crc = crc32c_append(self.crc, &records[self.bytes..]);
+            self.bytes = records.len();
+        }
+    }
+
+    /// The sum of a batch whose header has all but that.
+    fn of_batch(self, batch: &[u8]) -> u32 {
+        if self.bytes == 0 {
+            return crc32c(&batch[BATCH_PREFIX_BYTES..]);
+        }
+        let (header, records) = batch.split_at(BATCH_HEADER_BYTES);
+        let len = u64::try_from(self.bytes).expect("a slice's length fits 64 bits");
+        let front = crc32c_combine(crc32c(&header[BATCH_PREFIX_BYTES..]), self.crc, len);
+        crc32c_append(front, &records[self.bytes..])
+    }
+}
+
 /// What a batch's header says of it, beside its length and sum.
 struct Head {
     attributes: i16,
@@ -265,7 +301,7 @@ struct Head {
 
 impl Head {
     /// Writes every byte of the header of a batch whose records are there.
-    fn write(&self, bytes: &mut [u8]) {
+    fn write(&self, bytes: &mut [u8], summed: Summed) {
         let length = signed(bytes.len() - BATCH_OVERHEAD_BYTES);
         let last_offset_delta = (self.count - 1).cast_signed();
         let producer = self.producer.unwrap_or(ProducerStamp {
@@ -285,7 +321,7 @@ impl Head {
         bytes[PRODUCER_EPOCH].copy_from_slice(&producer.producer_epoch.to_be_bytes());
         bytes[BASE_SEQUENCE].copy_from_slice(&producer.base_sequence.to_be_bytes());
         bytes[RECORDS_COUNT].copy_from_slice(&self.count.to_be_bytes());
-        let crc = crc32c(&bytes[BATCH_PREFIX_BYTES..]);
+        let crc = summed.of_batch(bytes);
         bytes[CRC].copy_from_slice(&crc.to_be_bytes());
     }
 }

@@ -104,6 +104,22 @@ fn signed(mut batch: Bytes) -> Bytes {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
+    /// It is summed in pieces of 16 KiB while it grows, unless it is compressed.
+    #[test]
+    fn a_large_batch_has_the_sum_of_its_bytes_wherever_its_records_end(
+        lens in vec(prop_oneof![0..3_000_usize, 16_360..16_390_usize, 0..50_000_usize], 1..12),
+        compression in codecs(),
+    ) {
+        let records = lens.iter().map(|&len| Given {
+            timestamp: 1,
+            key: None,
+            value: Some((1..=u8::MAX).cycle().take(len).collect()),
+            headers: Vec::new(),
+        });
+        let batch = build(compression, &Vec::from_iter(records));
+        prop_assert_eq!(&batch[17..21], crc32c(&batch[21..]).to_be_bytes());
+    }
+
     #[test]
     fn a_plain_batch_is_what_the_builder_seals_whatever_its_room_held(
         records in records(),

@@ -1,6 +1,6 @@
 //! A batch of records that are all at hand: measured first, then written where it is to stay.
 
-use super::{BATCH_BYTES_CEILING, Content, Head, Sink, with_length};
+use super::{BATCH_BYTES_CEILING, Content, Head, Sink, Summed, with_length};
 use crate::layout::BATCH_HEADER_BYTES;
 use crate::varint::write_varlong;
 
@@ -104,7 +104,7 @@ where
             max_timestamp: self.timestamp,
             producer: None,
         };
-        head.write(bytes);
+        head.write(bytes, Summed::default());
     }
 }
 

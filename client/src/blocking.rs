@@ -29,8 +29,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use crate::{
-    CallError, ConsumeError, ConsumedBatch, ConsumedRecord, ConsumerBuilder, Delivery,
-    ProduceError, ProducerBuilder, Record, StartAt,
+    CallError, ConsumeError, ConsumedBatch, ConsumedRecord, ConsumerBuilder, Delivery, LentRecord,
+    ProduceError, ProducerBuilder, Record, StartAt, Stretch,
 };
 
 /// The client could not be started.
@@ -157,6 +157,19 @@ impl Producer {
             Some(delivery) => Ok(delivery),
             None => self.engine.wait(self.producer.send(record)),
         }
+    }
+
+    /// Takes records from the front of `records`, which is left with the others. See
+    /// [`crate::Producer::send_some`].
+    ///
+    /// # Errors
+    /// As [`crate::Producer::send_some`].
+    pub fn send_some(
+        &self,
+        topic: &TopicName,
+        records: &mut &[LentRecord<'_>],
+    ) -> Result<Vec<Stretch>, ProduceError> {
+        self.engine.wait(self.producer.send_some(topic, records))
     }
 
     /// Waits until everything taken so far is acknowledged or given up.

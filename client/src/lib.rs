@@ -34,7 +34,10 @@ pub use consumer::{
 pub use error::{
     AdminError, CallError, ConnectError, ConsumeError, IoFailure, MetadataError, ProduceError,
 };
-pub use producer::{Acks, Delivery, Producer, ProducerBuilder, Receipt, Record, partition_of_key};
+pub use producer::{
+    Acks, Delivery, LentRecord, Producer, ProducerBuilder, Receipt, Record, Stretch,
+    partition_of_key,
+};
 pub use quic::Quic;
 pub use quorum::{QuorumDescription, ReplicaProgress};
 pub use transport::{ChunkWriter, Link, Tcp, Transport};

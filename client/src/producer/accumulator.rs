@@ -4,30 +4,26 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use highwater_record::{
-    AppendError, BATCH_HEADER_BYTES, Compression, Header, TopicName, TopicPartition,
-};
+use highwater_record::{AppendError, BATCH_HEADER_BYTES, Compression, TopicName, TopicPartition};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::batch::{Batch, BatchId, Slot};
+use super::batch::{Batch, BatchId, Moment, Slot};
 use super::fate::Fate;
 use super::holdings::Holdings;
 use super::partitioner::{Partitioner, leader_of};
-use super::topics::Topics;
-use super::{Delivery, ProducerOptions};
+use super::topics::{TopicPlace, Topics};
+use super::{Delivery, LentRecord, ProducerOptions};
 use crate::cluster::Latest;
 use crate::error::ProduceError;
 
-/// A record, where it is to go, and its size.
+/// A record, and the memory that it takes, in bytes.
+///
+/// By reference: to move a record is to read as a whole what was just written in pieces, and that waits until
+/// the record before it has reached its batch, which lies in no cache.
+#[derive(Clone, Copy)]
 pub(super) struct NewRecord<'a> {
-    pub(super) topic: &'a TopicName,
-    pub(super) partition: Option<u32>,
-    /// If it has none, that of now counts.
-    pub(super) timestamp_ms: Option<i64>,
-    pub(super) key: Option<&'a [u8]>,
-    pub(super) value: Option<&'a [u8]>,
-    pub(super) headers: &'a [Header<'a>],
+    pub(super) lent: &'a LentRecord<'a>,
     pub(super) bytes: usize,
 }
 
@@ -238,29 +234,50 @@ impl Accumulator {
         self.memory.available_permits()
     }
 
-    /// Puts a record into its partition's batch, or into a new one, with the memory that is reserved
-    /// for it: from then on the batch gives that back. Nothing, if its topic is not known yet.
+    /// Puts records into their partitions' batches, with the memory that is reserved for them: from then on
+    /// the batches give that back. `taken` hears of each, in which batch it is and at which place. None is
+    /// taken if the topic is not known yet, and none behind one that is refused.
     pub(super) fn append(
         &self,
-        record: &NewRecord<'_>,
-        memory: SemaphorePermit<'_>,
-    ) -> Result<Option<Delivery>, ProduceError> {
-        let mut state = self.lock();
-        let state = &mut *state;
-        let Some(topic) = state.topics.get(record.topic, &self.latest) else {
-            return Ok(None);
+        topic: &TopicName,
+        records: &[NewRecord<'_>],
+        mut memory: SemaphorePermit<'_>,
+        mut taken: impl FnMut(&Arc<Fate>, u32),
+    ) -> Result<(), ProduceError> {
+        let state = &mut *self.lock();
+        let Some(topic) = state.topics.find(topic, &self.latest) else {
+            return Ok(());
         };
-        let mut may_move_on = record.partition.is_none() && record.key.is_none();
+        let moment = Moment::default();
+        records.iter().try_for_each(|record| {
+            self.place(state, topic, record, &moment, &mut taken)?;
+            let its_own = memory.split(record.bytes);
+            its_own.expect("memory is reserved for all").forget();
+            Ok(())
+        })
+    }
+
+    /// Puts a record into its partition's batch, or into a new one.
+    fn place(
+        &self,
+        state: &mut State,
+        topic: TopicPlace,
+        record: &NewRecord<'_>,
+        moment: &Moment,
+        taken: &mut impl FnMut(&Arc<Fate>, u32),
+    ) -> Result<(), ProduceError> {
+        let topic = state.topics.at(topic);
+        let mut may_move_on = record.lent.partition.is_none() && record.lent.key.is_none();
         let slot = loop {
             let holdings = &state.rows.holdings;
             let partition = state.partitioner.partition_of(record, topic, holdings)?;
             let slot = topic.slot(partition, |topic| state.rows.add(topic, partition));
             match state.rows.rows[slot.0].open_batch() {
-                Some(open) => match self.append_to(open, record) {
+                Some(open) => match self.append_to(open, record, moment) {
                     Ok(index) => {
-                        memory.forget();
+                        taken(open.fate(), index);
                         state.rows.open_bytes += record.bytes;
-                        return Ok(Some(Delivery::new(open.fate(), index)));
+                        return Ok(());
                     }
                     Err(_) => state.rows.close_batch(slot),
                 },
@@ -274,6 +291,22 @@ impl Accumulator {
             }
             topic.sticky.move_on();
         };
+        let leader = leader_of(
+            &topic.description,
+            state.rows.rows[slot.0].partition.partition,
+        );
+        taken(&self.begin_batch(state, (slot, leader), record, moment)?, 0);
+        Ok(())
+    }
+
+    /// Begins a batch with a record, for a partition that has this leader now.
+    fn begin_batch(
+        &self,
+        state: &mut State,
+        (slot, leader): (Slot, Option<i32>),
+        record: &NewRecord<'_>,
+        moment: &Moment,
+    ) -> Result<Arc<Fate>, ProduceError> {
         // Behind the end there is no batch to be added to: it is enough to begin none.
         self.check_sender()?;
         let id = BatchId(state.next_id);
@@ -285,28 +318,32 @@ impl Accumulator {
         let place = (slot, state.rows.rows[slot.0].partition.clone());
         let memory_of = Arc::clone(&self.memory);
         let mut batch = Batch::new(id, place, self.compression, bytes_max, now, memory_of);
-        batch.first_leader = leader_of(&topic.description, batch.partition.partition);
-        let appended = batch.append(record);
-        let index = appended.map_err(|error| ProduceError::Encode {
+        batch.first_leader = leader;
+        let appended = batch.append(record, moment);
+        appended.map_err(|error| ProduceError::Encode {
             reason: error.to_string(),
         })?;
-        memory.forget();
-        let delivery = Delivery::new(batch.fate(), index);
+        let fate = Arc::clone(batch.fate());
         state.next_id += 1;
-        state.outstanding.insert(id, Arc::clone(batch.fate()));
+        state.outstanding.insert(id, Arc::clone(&fate));
         state.rows.push(slot, batch);
         if full {
             state.rows.close_batch(slot);
         }
         self.wake.notify_one();
-        Ok(Some(delivery))
+        Ok(fate)
     }
 
     /// The first record that comes after a batch's linger wakes the sender. Its timer would too, but
     /// that counts whole milliseconds, rounded up twice: a linger of one would last for two.
-    fn append_to(&self, open: &mut Batch, record: &NewRecord<'_>) -> Result<u32, AppendError> {
+    fn append_to(
+        &self,
+        open: &mut Batch,
+        record: &NewRecord<'_>,
+        moment: &Moment,
+    ) -> Result<u32, AppendError> {
         let was_lingering = open.filled_for() < self.linger;
-        let index = open.append(record)?;
+        let index = open.append(record, moment)?;
         if was_lingering && open.filled_for() >= self.linger {
             self.wake.notify_one();
         }
@@ -509,17 +546,20 @@ mod tests {
         bytes: usize,
         timestamp_ms: Option<i64>,
     ) {
-        let record = NewRecord {
-            topic: &TopicName::new("t").unwrap(),
+        let value = vec![0; bytes];
+        let lent = &LentRecord {
             partition,
             timestamp_ms,
-            key: None,
-            value: Some(&vec![0; bytes]),
-            headers: &[],
+            ..LentRecord::of_value(&value)
+        };
+        let record = NewRecord {
+            lent,
             bytes: bytes + 30,
         };
         let memory = accumulator.try_reserve(record.bytes).unwrap();
-        drop(accumulator.append(&record, memory).unwrap().unwrap());
+        let (topic, mut taken) = (TopicName::new("t").unwrap(), 0);
+        let appended = accumulator.append(&topic, &[record], memory, |_, _| taken += 1);
+        assert_eq!((appended, taken), (Ok(()), 1));
     }
 
     fn partitions(accumulator: &Accumulator, due: &[Slot]) -> Vec<u32> {

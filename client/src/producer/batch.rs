@@ -1,5 +1,6 @@
 //! A batch on its way: from the first record to the outcome.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -52,6 +53,17 @@ struct Reserved {
 impl Drop for Reserved {
     fn drop(&mut self) {
         self.memory.add_permits(self.bytes);
+    }
+}
+
+/// The wall clock, for records that are taken together: read when the first asks, and once.
+#[derive(Debug, Default)]
+pub(super) struct Moment(OnceCell<Option<Duration>>);
+
+impl Moment {
+    fn since_epoch(&self) -> Option<Duration> {
+        let read = || SystemTime::now().duration_since(UNIX_EPOCH).ok();
+        *self.0.get_or_init(read)
     }
 }
 
@@ -123,21 +135,25 @@ impl Batch {
     }
 
     /// Adds a record, whose memory stays reserved until the batch's outcome is known. Gives its place.
-    pub(super) fn append(&mut self, record: &NewRecord<'_>) -> Result<u32, AppendError> {
+    pub(super) fn append(
+        &mut self,
+        record: &NewRecord<'_>,
+        moment: &Moment,
+    ) -> Result<u32, AppendError> {
         let Body::Records(builder) = &mut self.body else {
             unreachable!("a sealed batch has left the accumulator");
         };
         let index = builder.records_count();
-        let timestamp_ms = record.timestamp_ms.or_else(|| {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
+        let timestamp_ms = record.lent.timestamp_ms.or_else(|| {
+            let now = moment.since_epoch()?;
             self.stamped.get_or_insert((now, now)).1 = now;
             i64::try_from(now.as_millis()).ok()
         });
         builder.append(
             timestamp_ms.unwrap_or(-1),
-            record.key,
-            record.value,
-            record.headers,
+            record.lent.key,
+            record.lent.value,
+            record.lent.headers,
         )?;
         self.records_count = builder.records_count();
         self.memory.bytes += record.bytes;

@@ -5,6 +5,7 @@ mod batch;
 mod fate;
 mod holdings;
 mod lane;
+mod lent;
 mod partitioner;
 mod sender;
 mod spacing;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use highwater_record::{
     Compression, Header, Offset, RecordBatchBuilder, TopicName, TopicPartition,
 };
+use tokio::sync::SemaphorePermit;
 
 use crate::cluster::{Cluster, WAIT_MAX};
 use crate::error::ProduceError;
@@ -28,6 +30,7 @@ use accumulator::{Accumulator, NewRecord};
 use fate::{Fate, Place};
 use sender::Sender;
 
+pub use lent::{LentRecord, Stretch};
 pub use partitioner::partition_of_key;
 
 /// A record to be sent.
@@ -86,6 +89,16 @@ impl Record {
     pub fn timestamp_ms(mut self, timestamp_ms: i64) -> Self {
         self.timestamp_ms = Some(timestamp_ms);
         self
+    }
+
+    fn lend<'a>(&'a self, headers: &'a [Header<'a>]) -> LentRecord<'a> {
+        LentRecord {
+            partition: self.partition,
+            timestamp_ms: self.timestamp_ms,
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            headers,
+        }
     }
 }
 
@@ -316,6 +329,10 @@ impl ProducerBuilder {
 /// What a record can weigh beyond its key, value and headers.
 const RECORD_OVERHEAD_BYTES_MAX: usize = 64;
 
+/// What [`Producer::send_some`] takes at once, in bytes, unless one record has more. The task that sends and
+/// all other callers wait meanwhile, for some ten microseconds, or a hundred with the smallest records.
+const TOGETHER_BYTES_MAX: usize = 64 << 10;
+
 /// Permits of the memory semaphore are counted in 32 bits.
 const MEMORY_BYTES_CEILING: usize = u32::MAX as usize >> 3;
 
@@ -343,46 +360,100 @@ impl Inner {
     /// Takes a record, if there is memory for it and its topic is known.
     fn try_take(&self, record: &Record) -> Result<Option<Delivery>, ProduceError> {
         let headers = headers_of(record);
-        let record = self.weigh(record, &headers)?;
-        let Some(memory) = self.accumulator.try_reserve(record.bytes) else {
-            return self.accumulator.refuse(record.bytes).map(|()| None);
+        let lent = record.lend(&headers);
+        let new = self.weigh(&lent)?;
+        let Some(memory) = self.accumulator.try_reserve(new.bytes) else {
+            return self.accumulator.refuse(new.bytes).map(|()| None);
         };
-        self.accumulator.append(&record, memory)
+        self.take_one(&record.topic, new, memory)
     }
 
     /// Waits for memory and for the topic.
     async fn take(&self, record: &Record) -> Result<Delivery, ProduceError> {
         let headers = headers_of(record);
-        let record = self.weigh(record, &headers)?;
+        let lent = record.lend(&headers);
+        let new = self.weigh(&lent)?;
         loop {
-            let memory = self.accumulator.reserve(record.bytes).await?;
-            if let Some(delivery) = self.accumulator.append(&record, memory)? {
+            let memory = self.accumulator.reserve(new.bytes).await?;
+            if let Some(delivery) = self.take_one(&record.topic, new, memory)? {
                 return Ok(delivery);
             }
-            self.cluster.topic(record.topic).await?;
+            self.cluster.topic(&record.topic).await?;
         }
     }
 
-    fn weigh<'a>(
+    /// Takes a record that has its memory, if its topic is known.
+    fn take_one(
         &self,
-        record: &'a Record,
-        headers: &'a [Header<'a>],
-    ) -> Result<NewRecord<'a>, ProduceError> {
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
-        let bytes = RecordBatchBuilder::size_estimate(key, value, headers);
+        topic: &TopicName,
+        record: NewRecord<'_>,
+        memory: SemaphorePermit<'_>,
+    ) -> Result<Option<Delivery>, ProduceError> {
+        let mut delivery = None;
+        let taken = |batch: &_, index| delivery = Some(Delivery::new(batch, index));
+        self.accumulator.append(topic, &[record], memory, taken)?;
+        Ok(delivery)
+    }
+
+    /// The same, with as many of the `others` as need not wait.
+    fn take_some<'a>(
+        &'a self,
+        topic: &TopicName,
+        first: NewRecord<'_>,
+        others: &[LentRecord<'_>],
+        mut memory: SemaphorePermit<'a>,
+    ) -> Result<Vec<Stretch>, ProduceError> {
+        let records = self.reserve_more(first, others, &mut memory);
+        let mut stretches: Vec<Stretch> = Vec::new();
+        let taken = |batch: &_, index| match stretches.last_mut() {
+            Some(last) if Arc::ptr_eq(&last.delivery.batch, batch) => last.records_count += 1,
+            _ => stretches.push(Stretch {
+                records_count: 1,
+                delivery: Delivery::new(batch, index),
+            }),
+        };
+        match self.accumulator.append(topic, &records, memory, taken) {
+            Err(error) if stretches.is_empty() => Err(error),
+            // A record that was refused comes first in the next call.
+            Ok(()) | Err(_) => Ok(stretches),
+        }
+    }
+
+    /// A record that has its memory, and the first of the `others`, for which what is free is added to that.
+    fn reserve_more<'a, 'r>(
+        &'a self,
+        first: NewRecord<'r>,
+        others: &'r [LentRecord<'r>],
+        memory: &mut SemaphorePermit<'a>,
+    ) -> Vec<NewRecord<'r>> {
+        let room = TOGETHER_BYTES_MAX.saturating_sub(first.bytes);
+        let room = room.min(self.accumulator.free_bytes());
+        let mut records = Vec::with_capacity(1 + others.len().min(room / first.bytes));
+        records.push(first);
+        let mut bytes = 0;
+        for record in others.iter().map_while(|record| self.weigh(record).ok()) {
+            if bytes + record.bytes > room {
+                break;
+            }
+            bytes += record.bytes;
+            records.push(record);
+        }
+        match self.accumulator.try_reserve(bytes) {
+            Some(more) => memory.merge(more),
+            // Another caller was quicker.
+            None => records.truncate(1),
+        }
+        records
+    }
+
+    #[inline]
+    fn weigh<'a>(&self, lent: &'a LentRecord<'a>) -> Result<NewRecord<'a>, ProduceError> {
+        let bytes = RecordBatchBuilder::size_estimate(lent.key, lent.value, lent.headers);
         let bytes_max = self.options.record_bytes_max;
         if bytes > bytes_max {
             return Err(ProduceError::RecordTooLarge { bytes, bytes_max });
         }
-        Ok(NewRecord {
-            topic: &record.topic,
-            partition: record.partition,
-            timestamp_ms: record.timestamp_ms,
-            key,
-            value,
-            headers,
-            bytes,
-        })
+        Ok(NewRecord { lent, bytes })
     }
 }
 
@@ -413,6 +484,57 @@ impl Producer {
     /// As [`send`](Producer::send).
     pub fn try_send(&self, record: &Record) -> Result<Option<Delivery>, ProduceError> {
         self.inner.try_take(record)
+    }
+
+    /// Takes records from the front of `records`, which is left with the others: call it until that is
+    /// empty. It waits for the first, as [`send`](Producer::send) does, and takes those behind it for which
+    /// there is memory, up to 64 KiB in all. The stretches stand for those that were taken, in their order.
+    ///
+    /// They go where they would have gone one by one, in the same batches. But they share the lock, the
+    /// look at the clock and, as far as they follow each other in a batch, one [`Delivery`]. Nothing is taken
+    /// if the future is dropped.
+    ///
+    /// ```no_run
+    /// # use highwater_client::{LentRecord, ProduceError, Producer, TopicName};
+    /// # async fn send(producer: Producer, topic: TopicName, text: &str) -> Result<(), ProduceError> {
+    /// let lines = text.lines().map(|line| LentRecord::of_value(line.as_bytes()));
+    /// let records: Vec<_> = lines.collect();
+    /// let (mut rest, mut stretches) = (&records[..], Vec::new());
+    /// while !rest.is_empty() {
+    ///     stretches.extend(producer.send_some(&topic, &mut rest).await?);
+    /// }
+    /// for stretch in stretches {
+    ///     let first = stretch.delivery.await?;
+    ///     println!("{} records in {} from {}", stretch.records_count, first.partition, first.offset);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`send`](Producer::send), of the first record; none is taken then. Before a later one that is
+    /// refused this stops, and the next call tells why.
+    pub async fn send_some(
+        &self,
+        topic: &TopicName,
+        records: &mut &[LentRecord<'_>],
+    ) -> Result<Vec<Stretch>, ProduceError> {
+        let Some((first, others)) = records.split_first() else {
+            return Ok(Vec::new());
+        };
+        let inner = &*self.inner;
+        let first = inner.weigh(first)?;
+        loop {
+            let memory = inner.accumulator.reserve(first.bytes).await?;
+            let stretches = inner.take_some(topic, first, others, memory)?;
+            let taken: usize = stretches.iter().map(|it| it.records_count).sum();
+            if taken > 0 {
+                *records = &records[taken..];
+                return Ok(stretches);
+            }
+            // In a box: it is large, and seldom needed.
+            Box::pin(inner.cluster.topic(topic)).await?;
+        }
     }
 
     /// Sends everything taken so far without lingering, and waits until each record is

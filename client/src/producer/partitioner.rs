@@ -126,7 +126,7 @@ impl Partitioner {
         holdings: &Holdings,
     ) -> Result<u32, MetadataError> {
         let partitions = topic.description.partition_count();
-        match (record.partition, record.key) {
+        match (record.lent.partition, record.lent.key) {
             (Some(partition), _) if partition >= partitions => {
                 Err(MetadataError::UnknownPartition {
                     topic: topic.description.name.to_string(),

@@ -30,9 +30,17 @@ pub(super) struct Topic {
     generation: u64,
 }
 
+/// Where a topic is among [`Topics`], for good.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TopicPlace(usize);
+
 impl Topics {
-    /// A topic as the latest metadata has it, if it does.
-    pub(super) fn get(&mut self, name: &TopicName, latest: &Latest) -> Option<&mut Topic> {
+    pub(super) fn at(&mut self, place: TopicPlace) -> &mut Topic {
+        &mut self.topics[place.0]
+    }
+
+    /// Brings a topic up to the latest metadata. Nothing if that does not have it.
+    pub(super) fn find(&mut self, name: &TopicName, latest: &Latest) -> Option<TopicPlace> {
         let place = match self.places.get(name) {
             Some(&place) => place,
             None => self.add(name, &latest.get())?,
@@ -41,7 +49,7 @@ impl Topics {
         if topic.generation != latest.generation() {
             topic.describe_again(&latest.get());
         }
-        topic.is_there.then_some(topic)
+        topic.is_there.then_some(TopicPlace(place))
     }
 
     fn add(&mut self, name: &TopicName, metadata: &Metadata) -> Option<usize> {
@@ -90,7 +98,7 @@ mod tests {
         let (latest, mut topics) = (Latest::default(), Topics::default());
         let mut learn = |partitions: usize, name: &str| {
             latest.set_topics(["t", "u"].map(|it| topic(it, &vec![Some(1); partitions])));
-            topics.get(&TopicName::new(name).unwrap(), &latest);
+            topics.find(&TopicName::new(name).unwrap(), &latest);
             let counts = topics
                 .topics
                 .iter()
@@ -108,8 +116,8 @@ mod tests {
         let mut topics = Topics::default();
         let name = TopicName::new("t").unwrap();
         let mut partitions = |expected: Option<u32>| {
-            let found = topics.get(&name, &latest);
-            let count = found.map(|topic| topic.description.partition_count());
+            let found = topics.find(&name, &latest);
+            let count = found.map(|place| topics.at(place).description.partition_count());
             assert_eq!(count, expected);
         };
         partitions(None);

@@ -12,6 +12,7 @@ mod offsets;
 mod producer;
 #[path = "../support/mod.rs"]
 mod support;
+mod together;
 
 use std::time::Duration;
 

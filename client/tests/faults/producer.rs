@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_client::{Acks, Client, ErrorCode, Offset, ProduceError, Record, StartAt};
+use highwater_client::{
+    Acks, Client, ErrorCode, LentRecord, Offset, ProduceError, Record, StartAt,
+};
 
 use crate::support::{Cluster, Faults};
 use crate::{ALL_FAULTS, PATIENCE, connect, eventually, partition, send_numbers, topic};
@@ -288,6 +290,9 @@ fn who_outlives_the_runtime_of_a_producer_is_told() {
         producer.flush().await;
         let late = Record::new(&topic()).value("late");
         assert_eq!(producer.try_send(&late).unwrap_err(), ProduceError::Ended);
+        let mut lent = &[LentRecord::default(); 2][..];
+        let taken = producer.send_some(&topic(), &mut lent).await;
+        assert_eq!((taken.unwrap_err(), lent.len()), (ProduceError::Ended, 2));
         assert_eq!(producer.send(late).await.unwrap_err(), ProduceError::Ended);
     };
     runtime().block_on(async { tokio::time::timeout(PATIENCE, told).await.unwrap() });

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use highwater_record::{Compression, TopicName, TopicPartition};
 use tokio::sync::Semaphore;
 
+use super::super::LentRecord;
 use super::super::accumulator::NewRecord;
+use super::super::batch::Moment;
 use super::super::batch::Slot;
 use super::*;
 
@@ -70,16 +72,9 @@ fn batch(id: u64, records: u32, now: Instant) -> Batch {
         Arc::new(Semaphore::new(0)),
     );
     for _ in 0..records {
-        let record = NewRecord {
-            topic: &topic,
-            partition: None,
-            timestamp_ms: Some(0),
-            key: None,
-            value: Some(b"v"),
-            headers: &[],
-            bytes: 1,
-        };
-        batch.append(&record).unwrap();
+        let lent = &LentRecord::of_value(b"v");
+        let record = NewRecord { lent, bytes: 1 };
+        batch.append(&record, &Moment::default()).unwrap();
     }
     batch
 }

@@ -24,7 +24,19 @@ struct Partition {
 impl Tally {
     /// Counts a record of so many bytes.
     pub(crate) fn add(&mut self, partition: &TopicPartition, offset: Offset, bytes: usize) {
-        self.records += 1;
+        self.add_some(partition, offset, 1, bytes);
+    }
+
+    /// Counts one record or more, from an offset on, of so many bytes together.
+    pub(crate) fn add_some(
+        &mut self,
+        partition: &TopicPartition,
+        first: Offset,
+        records: u64,
+        bytes: usize,
+    ) {
+        let offset = first.advance(records - 1);
+        self.records += records;
         self.bytes += u64::try_from(bytes).expect("a length in memory fits into 64 bits");
         let found = match self.partitions.get_mut(partition) {
             Some(found) => found,
@@ -36,7 +48,7 @@ impl Tally {
                     last_offset: offset,
                 }),
         };
-        found.records += 1;
+        found.records += records;
         found.last_offset = found.last_offset.max(offset);
     }
 

@@ -11,6 +11,7 @@ use std::process::{Command, Output, Stdio};
 
 use cluster::{Cluster, Node, is_free, wait_for};
 
+const OTHER: i32 = 1;
 const NOT_SET_UP: i32 = 3;
 const NOT_FOUND: i32 = 5;
 const BUSY: i32 = 6;
@@ -149,6 +150,21 @@ fn a_topic_that_is_not_there_is_named() {
     cluster.create_topic("something", 2, &[]);
     let output = cluster.highwater(&["consume", "something", "--partition", "7"]);
     check(&output, NOT_FOUND, &["something", "7"]);
+}
+
+#[test]
+fn a_line_that_is_too_large_is_named_and_those_before_it_are_told() {
+    let mut cluster = Cluster::init(1, &[]);
+    cluster.start_all();
+    cluster.create_topic("lines", 1, &[]);
+    let (lines, before) = (cluster.folder().join("lines"), "small\n".repeat(2_500));
+    std::fs::write(&lines, format!("{before}{}\nlate\n", "x".repeat(1 << 20))).unwrap();
+    let output = cluster.highwater(&["produce", "lines", "--file", lines.to_str().unwrap()]);
+    check(&output, OTHER, &["line 2501", "exceeds"]);
+    let told = String::from_utf8(output.stdout).unwrap();
+    assert!(told.contains("2500 records, last offset 2499"), "{told}");
+    let consumed = cluster.highwater(&["consume", "lines", "--until-end"]);
+    assert_eq!(consumed.stdout, before.as_bytes());
 }
 
 #[test]

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use highwater_client::{Client, Compression, Delivery, ProduceError, Producer, Record, TopicName};
+use highwater_client::{
+    Client, Compression, Delivery, LentRecord, ProduceError, Producer, Stretch, TopicName,
+};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -25,9 +27,11 @@ const ROWS_AT_ONCE_MAX: usize = 1_000;
 /// How many such hand-overs may wait.
 const HAND_OVERS_MAX: usize = 8;
 
-/// Records whose acknowledgement is waited for at once, at most. The producer's own limit is one
+/// Acknowledgements that are waited for at once, at most. The producer's own limit is one
 /// of bytes.
 const DELIVERIES_MAX: usize = 1 << 18;
+
+const _: () = assert!(ROWS_AT_ONCE_MAX <= DELIVERIES_MAX);
 
 /// How much is read from the input at once, in bytes.
 const READ_BYTES: usize = 256 << 10;
@@ -159,27 +163,34 @@ impl Arguments {
         receipts: &Receipts,
     ) -> Result<(), Failure> {
         while let Some(hand_over) = rows.recv().await {
-            for row in hand_over.map_err(Failure::of(Kind::Other))? {
-                let line = row.line;
-                let bytes = row.key.as_ref().map_or(0, Vec::len) + row.value.len();
-                let delivery = producer.send(self.record(row)).await;
-                let delivery = delivery
-                    .map_err(|error| Failure::from(error).context(format!("line {line}")))?;
-                receipts.expect(line, bytes, delivery).await;
+            let rows = hand_over.map_err(Failure::of(Kind::Other))?;
+            let records = Vec::from_iter(rows.iter().map(|row| self.record(row)));
+            let (mut rows, mut records) = (&rows[..], &records[..]);
+            while let Some(Row { line, .. }) = rows.first() {
+                // Before they are taken: an interrupt must not come between that and their count.
+                let Some(places) = receipts.places(rows.len()).await else {
+                    return Ok(());
+                };
+                let taken = producer.send_some(&self.topic, &mut records).await;
+                let taken =
+                    taken.map_err(|error| Failure::from(error).context(format!("line {line}")))?;
+                let mut state = receipts.state();
+                for (stretch, place) in taken.into_iter().zip(places) {
+                    let expected = Expected::new(stretch, &mut rows);
+                    state.sent += expected.records;
+                    place.send(expected);
+                }
             }
         }
         Ok(())
     }
 
-    fn record(&self, row: Row) -> Record {
-        let mut record = Record::new(&self.topic).value(row.value);
-        if let Some(key) = row.key {
-            record = record.key(key);
+    fn record<'a>(&self, row: &'a Row) -> LentRecord<'a> {
+        LentRecord {
+            partition: self.partition,
+            key: row.key.as_deref(),
+            ..LentRecord::of_value(&row.value)
         }
-        if let Some(partition) = self.partition {
-            record = record.partition(partition);
-        }
-        record
     }
 }
 
@@ -312,10 +323,28 @@ struct State {
     failed: u64,
 }
 
+/// Records that are acknowledged together.
 struct Expected {
+    /// Of the first.
     line: u64,
+    records: u64,
     bytes: usize,
     delivery: Delivery,
+}
+
+impl Expected {
+    /// Takes the stretch's rows off the front of `rows`.
+    fn new(stretch: Stretch, rows: &mut &[Row]) -> Self {
+        let (own, others) = rows.split_at(stretch.records_count);
+        *rows = others;
+        let bytes = |row: &Row| row.key.as_ref().map_or(0, Vec::len) + row.value.len();
+        Self {
+            line: own[0].line,
+            records: u64::try_from(own.len()).expect("a length in memory fits into 64 bits"),
+            bytes: own.iter().map(bytes).sum(),
+            delivery: stretch.delivery,
+        }
+    }
 }
 
 /// Waits for the acknowledgements, in the order of sending.
@@ -340,17 +369,9 @@ impl Receipts {
         }
     }
 
-    async fn expect(&self, line: u64, bytes: usize, delivery: Delivery) {
-        self.state().sent += 1;
-        let expected = Expected {
-            line,
-            bytes,
-            delivery,
-        };
-        if let Some(sender) = &self.expected {
-            // The other end lives as long as the runtime.
-            let _ = sender.send(expected).await;
-        }
+    /// Waits until so many more may be expected. Nothing if nobody collects them any more.
+    async fn places(&self, count: usize) -> Option<mpsc::PermitIterator<'_, Expected>> {
+        self.expected.as_ref()?.reserve_many(count).await.ok()
     }
 
     /// Waits until a record has failed.
@@ -395,11 +416,16 @@ async fn collect(
         match outcome {
             Ok(receipt) => {
                 let tally = &mut state.tally;
-                tally.add(&receipt.partition, receipt.offset, expected.bytes);
+                tally.add_some(
+                    &receipt.partition,
+                    receipt.offset,
+                    expected.records,
+                    expected.bytes,
+                );
                 progress.set_position(tally.bytes() + tally.records());
             }
             Err(error) => {
-                state.failed += 1;
+                state.failed += expected.records;
                 state.failure.get_or_insert((expected.line, error));
                 fail.send_replace(true);
             }

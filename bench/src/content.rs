@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 
-use crate::noise::{Noise, RECORD_BYTES_MAX};
+use crate::noise::RECORD_BYTES_MAX;
 
 /// What the records of a load hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,11 +47,10 @@ impl From<usize> for Content {
     }
 }
 
-/// Keys and values, one record after the other.
+/// Keys and sizes of values, one record after the other.
 #[derive(Debug)]
 pub(crate) struct Filler {
     content: Content,
-    noise: Noise,
     rng: fastrand::Rng,
 }
 
@@ -60,29 +59,28 @@ impl Filler {
     ///
     /// # Errors
     /// When some would be smaller, or larger than [`RECORD_BYTES_MAX`].
-    pub(crate) fn new(content: Content, noise: &Noise, seed: u64, least: usize) -> Result<Filler> {
+    pub(crate) fn new(content: Content, seed: u64, least: usize) -> Result<Filler> {
         let sizes = content.value_bytes;
         if sizes.least < least || sizes.most > RECORD_BYTES_MAX {
             bail!("records have {least} to {RECORD_BYTES_MAX} bytes here");
         }
         Ok(Filler {
             content,
-            noise: noise.clone(),
             rng: fastrand::Rng::with_seed(seed),
         })
     }
 
-    /// The value of the record of this number.
-    pub(crate) fn value(&mut self, number: u64) -> Bytes {
+    /// How large the next value is.
+    pub(crate) fn value_bytes(&mut self) -> usize {
         let Sizes { least, most } = self.content.value_bytes;
-        let bytes = match least == most {
+        match least == most {
             true => least,
             false => self.rng.usize(least..=most),
-        };
-        self.noise.value(number, bytes)
+        }
     }
 
     /// A key, if records have one: a number as text.
+    #[inline]
     pub(crate) fn key(&mut self) -> Option<Bytes> {
         let keys = self.content.keys?.get();
         Some(Bytes::from(self.rng.u32(0..keys).to_string()))
@@ -101,18 +99,17 @@ mod tests {
             value_bytes: Sizes::between(16, 20).unwrap(),
             keys: NonZeroU32::new(3),
         };
-        let noise = Noise::new(1);
-        let mut filler = Filler::new(content, &noise, 1, 16).unwrap();
-        let lens: BTreeSet<usize> = (0..200).map(|number| filler.value(number).len()).collect();
+        let mut filler = Filler::new(content, 1, 16).unwrap();
+        let lens: BTreeSet<usize> = (0..200).map(|_| filler.value_bytes()).collect();
         assert_eq!(lens, (16..=20).collect());
         let keys: BTreeSet<Bytes> = (0..200).filter_map(|_| filler.key()).collect();
         assert_eq!(keys, ["0", "1", "2"].map(Bytes::from).into());
         assert!(
-            Filler::new(content, &noise, 1, 17).is_err(),
+            Filler::new(content, 1, 17).is_err(),
             "some would be too small"
         );
-        let mut without = Filler::new(20.into(), &noise, 1, 0).unwrap();
-        assert_eq!((without.value(1).len(), without.key()), (20, None));
+        let mut without = Filler::new(20.into(), 1, 0).unwrap();
+        assert_eq!((without.value_bytes(), without.key()), (20, None));
         assert_eq!(Sizes::between(2, 1), None);
     }
 }

@@ -20,14 +20,19 @@ impl Noise {
     }
 
     /// The value of the record of this number; at most [`RECORD_BYTES_MAX`] bytes.
-    pub(crate) fn value(&self, number: u64, len: usize) -> Bytes {
+    pub(crate) fn value(&self, number: u64, len: usize) -> &[u8] {
         // One behind the other, as an application's would lie in the processor's cache: values from
         // all over the place cost more to fetch than to send.
         let stride = u64::try_from(len + 1).unwrap_or(1);
         let room = u64::try_from(NOISE_BYTES - len).unwrap_or(1);
         let at = number.wrapping_mul(stride) % room;
         let at = usize::try_from(at).unwrap_or(0);
-        self.0.slice(at..at + len)
+        &self.0[at..at + len]
+    }
+
+    /// One of its values, to be kept.
+    pub(crate) fn share(&self, value: &[u8]) -> Bytes {
+        self.0.slice_ref(value)
     }
 }
 

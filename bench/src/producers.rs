@@ -1,13 +1,15 @@
 //! Producers side by side, as fast as they go or at a fixed rate.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use highwater_client::{Client, Delivery, ProduceError, Producer, Record};
+use futures_util::FutureExt;
+use highwater_client::{Client, Delivery, LentRecord, ProduceError, Producer, Record};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
@@ -81,7 +83,8 @@ impl Producers {
             load.topic = load.topic.unshared();
             let sending = Sending {
                 producer: load.batching.producer(client),
-                filler: Filler::new(load.content, &noise, seeds.u64(..), least)?,
+                filler: Filler::new(load.content, seeds.u64(..), least)?,
+                noise: noise.clone(),
                 schedule: load.rate.map(|rate| Schedule {
                     window: counting.window,
                     rate,
@@ -138,19 +141,24 @@ fn lock(counted: &Mutex<Acknowledged>) -> MutexGuard<'_, Acknowledged> {
     counted.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A record on its way.
+/// Records on their way, with one fate.
 struct Waiting {
-    /// When it was to be sent.
+    /// When they were to be sent.
     intended: Instant,
-    /// Of its value.
+    records: usize,
+    /// Of their values.
     bytes: usize,
     delivery: Delivery,
 }
 
-/// How many of a partition are handed over at once, and looked at before the clock is read again.
+/// How many records of a partition are handed over at once, and looked at before the clock is read again.
 const TOGETHER: usize = 64;
 
-/// How many records are sent at most between two looks at the clock.
+/// How many records a closed loop makes before it sends them, and of how many bytes, but for the last.
+const MADE_RECORDS_MAX: usize = 256;
+const MADE_BYTES_MAX: usize = 60_000;
+
+/// How many records are sent at a rate, at most, between two looks at the clock.
 const CLOCK_EVERY: u64 = 32;
 
 /// One producer.
@@ -158,6 +166,7 @@ struct Sending {
     producer: Producer,
     load: ProduceLoad,
     filler: Filler,
+    noise: Noise,
     /// At a fixed rate.
     schedule: Option<Schedule>,
     stamps: Option<Stamps>,
@@ -167,40 +176,43 @@ struct Sending {
 impl Sending {
     async fn run(mut self) -> Result<Sent> {
         let mut collectors = Collectors::new(self.count.clone());
-        let mut pacer = Pacer::new()?;
-        // In a closed loop records go one right behind the other: the clock is read for many.
-        let mut now = Instant::now();
         let mut unsent = Latencies::default();
+        match self.schedule {
+            Some(schedule) => unsent = self.send_when_due(schedule, &mut collectors).await?,
+            None => self.send_without_rest(&mut collectors).await?,
+        }
+        collectors.hand_over().await;
+        self.producer.flush().await;
+        Ok(Sent {
+            acknowledged: collectors.finish().await?,
+            unsent,
+        })
+    }
+
+    /// The open loop: each record by itself. Gives how late those are that were not sent in the end.
+    async fn send_when_due(
+        &mut self,
+        schedule: Schedule,
+        collectors: &mut Collectors,
+    ) -> Result<Latencies> {
+        let mut pacer = Pacer::new()?;
+        let mut now = Instant::now();
         for number in 0_u64.. {
-            // An async call is some hundred bytes to be moved: where nothing is waited for, each
-            // record does without.
-            let intended = match &self.schedule {
-                None => now,
-                Some(schedule) if schedule.is_over(now) => {
-                    unsent = schedule.unsent(number, now);
-                    break;
-                }
-                Some(schedule) => {
-                    let intended = schedule.at(number);
-                    // One of many producers may have its next turn long after the end.
-                    if intended > Instant::now() && intended < schedule.window.to {
-                        collectors.hand_over().await;
-                        pacer.until(intended).await?;
-                    }
-                    intended
-                }
-            };
-            // A closed loop that begins too late sends one record all the same, and so has a rate.
-            let is_first = number == 0 && self.schedule.is_none();
-            if intended >= self.count.counting.window.to && !is_first {
+            if schedule.is_over(now) {
+                return Ok(schedule.unsent(number, now));
+            }
+            let intended = schedule.at(number);
+            if intended >= schedule.window.to {
                 break;
             }
-            let value = self.value(number, intended);
-            let bytes = value.len();
-            let mut record = Record::new(&self.load.topic).value(value);
-            if let Some(key) = self.filler.key() {
-                record = record.key(key);
+            // An async call is some hundred bytes to be moved: where nothing is waited for, each
+            // record does without.
+            if intended > Instant::now() {
+                collectors.hand_over().await;
+                pacer.until(intended).await?;
             }
+            let bytes = self.filler.value_bytes();
+            let record = self.record(number, bytes, intended);
             let delivery = match self.producer.try_send(&record)? {
                 Some(delivery) => delivery,
                 None => {
@@ -217,6 +229,7 @@ impl Sending {
             }
             let waiting = Waiting {
                 intended,
+                records: 1,
                 bytes,
                 delivery,
             };
@@ -224,20 +237,92 @@ impl Sending {
                 break;
             }
         }
-        collectors.hand_over().await;
-        self.producer.flush().await;
-        Ok(Sent {
-            acknowledged: collectors.finish().await?,
-            unsent,
-        })
+        Ok(Latencies::default())
     }
 
-    fn value(&mut self, number: u64, intended: Instant) -> Bytes {
-        let noise = self.filler.value(number);
-        match &self.stamps {
-            Some(stamps) => stamps.put(intended, &noise),
-            None => noise,
+    fn record(&mut self, number: u64, bytes: usize, intended: Instant) -> Record {
+        let value = match stamped(self.noise.value(number, bytes), self.stamps, intended) {
+            Cow::Borrowed(noise) => self.noise.share(noise),
+            Cow::Owned(stamped) => Bytes::from(stamped),
+        };
+        let record = Record::new(&self.load.topic).value(value);
+        match self.filler.key() {
+            Some(key) => record.key(key),
+            None => record,
         }
+    }
+
+    /// The closed loop: records are always at hand, and so they are sent many at a time. One that begins too
+    /// late sends some all the same, and so has a rate.
+    async fn send_without_rest(&mut self, collectors: &mut Collectors) -> Result<()> {
+        let mut made = Vec::new();
+        let mut number = 0;
+        let mut now = Instant::now();
+        loop {
+            let mut bytes = 0;
+            while made.len() < MADE_RECORDS_MAX && bytes < MADE_BYTES_MAX {
+                let noise = self.noise.value(number, self.filler.value_bytes());
+                made.push((self.filler.key(), stamped(noise, self.stamps, now)));
+                number += 1;
+                bytes += noise.len();
+            }
+            let records = made.iter().map(|(key, value)| LentRecord {
+                key: key.as_deref(),
+                ..LentRecord::of_value(value)
+            });
+            let goes_on = self
+                .send_all(&Vec::from_iter(records), now, collectors)
+                .await?;
+            made.clear();
+            // Nothing here waits while there is memory.
+            consume_budget().await;
+            now = Instant::now();
+            if !goes_on || now >= self.count.counting.window.to {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Whether more may be sent: not if one was given up.
+    async fn send_all(
+        &self,
+        records: &[LentRecord<'_>],
+        intended: Instant,
+        collectors: &mut Collectors,
+    ) -> Result<bool> {
+        let mut sizes = records.iter().map(|it| it.value.map_or(0, <[u8]>::len));
+        let mut rest = records;
+        while !rest.is_empty() {
+            let mut sending = pin!(self.producer.send_some(&self.load.topic, &mut rest));
+            let stretches = match sending.as_mut().now_or_never() {
+                Some(stretches) => stretches?,
+                None => {
+                    collectors.hand_over().await;
+                    sending.await?
+                }
+            };
+            let mut is_time = false;
+            for stretch in stretches {
+                is_time |= collectors.hold(Waiting {
+                    intended,
+                    records: stretch.records_count,
+                    bytes: sizes.by_ref().take(stretch.records_count).sum(),
+                    delivery: stretch.delivery,
+                });
+            }
+            if is_time && !collectors.hand_over().await {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// A value that says when it was to be sent, if values do.
+fn stamped(noise: &[u8], stamps: Option<Stamps>, intended: Instant) -> Cow<'_, [u8]> {
+    match stamps {
+        Some(stamps) => Cow::Owned(stamps.put(intended, noise)),
+        None => Cow::Borrowed(noise),
     }
 }
 
@@ -256,6 +341,8 @@ struct Collector {
     /// What was sent last and is not handed over: a channel would cost each record as much as sending
     /// it. Whoever waits hands it over first.
     held: Vec<Waiting>,
+    /// How many records those are.
+    held_records: usize,
 }
 
 impl Collectors {
@@ -268,7 +355,7 @@ impl Collectors {
         }
     }
 
-    /// Keeps a record until all are handed over; whether it is time for that.
+    /// Keeps records until all are handed over; whether it is time for that.
     fn hold(&mut self, waiting: Waiting) -> bool {
         let partition = waiting.delivery.partition().partition;
         let collector = self.partitions.entry(partition).or_insert_with(|| {
@@ -277,14 +364,16 @@ impl Collectors {
             self.tasks.spawn(collecting);
             Collector {
                 sender,
-                held: Vec::with_capacity(TOGETHER),
+                held: Vec::new(),
+                held_records: 0,
             }
         });
         if collector.held.is_empty() {
             self.holding.push(partition);
         }
+        collector.held_records += waiting.records;
         collector.held.push(waiting);
-        collector.held.len() == TOGETHER
+        collector.held_records >= TOGETHER
     }
 
     /// Has all records waited for. Whether more may be sent: not if one was given up.
@@ -295,6 +384,7 @@ impl Collectors {
             };
             let next = Vec::with_capacity(collector.held.len());
             let held = std::mem::replace(&mut collector.held, next);
+            collector.held_records = 0;
             if collector.sender.send(held).await.is_err() {
                 return false;
             }
@@ -339,18 +429,19 @@ async fn collect(
         // Where they lie: to move each would cost more than to look at it.
         for waiting in &mut some {
             let intended = waiting.intended;
-            let bytes = u64::try_from(waiting.bytes).expect("lengths fit into 64 bits");
+            let [together, bytes] = [waiting.records, waiting.bytes]
+                .map(|it| u64::try_from(it).expect("lengths fit into 64 bits"));
             if !is_acknowledged(&mut waiting.delivery)? {
                 (&mut waiting.delivery).await?;
                 now = Instant::now();
             }
-            records += 1;
+            records += together;
             match done.last_mut() {
                 Some((times, records, sum)) if *times == (intended, now) => {
-                    *records += 1;
+                    *records += together;
                     *sum += bytes;
                 }
-                _ => done.push(((intended, now), 1, bytes)),
+                _ => done.push(((intended, now), together, bytes)),
             }
         }
         let mut counted = lock(&count.counted);

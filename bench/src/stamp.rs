@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 /// What a value begins with: the number of the run, and when the record was to be sent, in
@@ -24,13 +23,13 @@ impl Stamps {
     }
 
     /// A value that says when it was to be sent; of at least [`STAMP_BYTES`].
-    pub(crate) fn put(&self, intended: Instant, noise: &[u8]) -> Bytes {
+    pub(crate) fn put(&self, intended: Instant, noise: &[u8]) -> Vec<u8> {
         let nanos = (intended - self.start).as_nanos();
         let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);
         let mut value = noise.to_vec();
         value[..8].copy_from_slice(&self.run.to_be_bytes());
         value[8..STAMP_BYTES].copy_from_slice(&nanos.to_be_bytes());
-        Bytes::from(value)
+        value
     }
 
     /// When a record of this run was to be sent; none of another's.

@@ -67,7 +67,7 @@ impl Batches {
         batch.reserve(bytes);
         while batch.len() < bytes {
             let len = VALUE_BYTES.min(bytes - batch.len());
-            batch.extend_from_slice(&self.noise.value(self.values, len));
+            batch.extend_from_slice(self.noise.value(self.values, len));
             self.values += 1;
         }
         let crc = crc32c(&batch);

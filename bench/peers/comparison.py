@@ -16,9 +16,10 @@ from report import Results, ratio_table, table
 SYNC_PATIENCE_S = 300
 # What a server may keep behind a deleted topic: its own logs, and files that it prepares.
 LEFT_BYTES_MAX = 128 << 20
-# For how many runs' time steady files are filled. New blocks are slower, so a run would have used up what as long a
-# filling has written before its counted seconds end. The bare path begins its files again instead.
-FILLING_RUNS = 2
+# For how many runs' time steady files are filled, by one topic after the other. New blocks are slower, so a run would
+# use up what as long a filling has written; the second goes through those files as fast as a run, and then on. One long
+# filling leaves more than a run needs, and some disks are fast only while few of their blocks are in use.
+FILLING_RUNS = (1, 1.2)
 
 
 class Comparison:
@@ -89,12 +90,13 @@ class Comparison:
         have mapped: so this is needed again behind them."""
         if self.options.files == "fresh" or name not in OURS:
             return
-        self.topics += 1
-        topic, seconds = f"before-{self.topics}", FILLING_RUNS * (self.load.warm_up + self.load.seconds)
-        driver.prepare(topic, self.load)
-        driver.produce(topic, dataclasses.replace(self.load, warm_up=0, seconds=seconds))
-        driver.remove(topic)
-        wait_for("the files of a deleted topic to be kept", driver.site.is_empty)
+        for runs in FILLING_RUNS:
+            self.topics += 1
+            topic, seconds = f"before-{self.topics}", runs * (self.load.warm_up + self.load.seconds)
+            driver.prepare(topic, self.load)
+            driver.produce(topic, dataclasses.replace(self.load, warm_up=0, seconds=seconds))
+            driver.remove(topic)
+            wait_for("the files of a deleted topic to be kept", driver.site.is_empty)
 
     @contextlib.contextmanager
     def _watch_kafka(self, names: list[str]) -> Iterator[None]:

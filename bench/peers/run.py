@@ -75,7 +75,7 @@ def check(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     above_zero = [options.runs, options.seconds, options.rate, options.record_bytes, options.partitions, options.producers]
     if min(above_zero) <= 0 or min(options.warm_up, options.linger_ms, options.kafka_linger_ms) < 0:
         parser.error("runs, seconds, rate, sizes and counts are above 0")
-    need = written_max(options) * (FILLING_RUNS if options.files == "steady" else 1)
+    need = written_max(options) * (max(FILLING_RUNS) if options.files == "steady" else 1)
     if shutil.disk_usage(options.dir).free < need:
         parser.error(f"{options.dir} has less than {need / 1e9:.0f} GB free, which the longest run may write")
 

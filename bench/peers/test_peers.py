@@ -322,7 +322,7 @@ class Turns(unittest.TestCase):
 
     def test_steady_files_are_filled_for_longer_than_a_run_and_for_each_of_ours(self):
         self.compare(*peers.OURS, "nats r1", files="steady")
-        for name, expected in (("highwater tcp", [8, 4, 4]), ("highwater quic", [8, 4, 4]), ("nats r1", [4, 4])):
+        for name, expected in (("highwater tcp", [4, 4.8, 4, 4]), ("highwater quic", [4, 4.8, 4, 4]), ("nats r1", [4, 4])):
             sent = [call.args[1] for call in self.drivers[name].produce.call_args_list]
             self.assertEqual([load.warm_up + load.seconds for load in sent], expected, name)
 

@@ -434,9 +434,9 @@ fn followers_that_catch_up_leave_a_large_file_unmapped_for_its_first_consumer() 
 }
 
 /// Two reads in turn behind a write that has taken long: the first is done, the second waits.
-fn behind_a_slow_write() -> Node<Slow> {
+fn behind_a_slow_write(config: StoreConfig) -> Node<Slow> {
     // Three files, since retention keeps the last one that is sealed.
-    let mut node = on_disk(48, MIB, config());
+    let mut node = on_disk(48, MIB, config);
     seal_all(&mut node);
     node.append_sized(OTHER, 1, 100);
     node.settle();
@@ -459,7 +459,7 @@ fn behind_a_slow_write() -> Node<Slow> {
 
 #[test]
 fn consumers_give_way_to_writes_that_queue_and_followers_do_not() {
-    let mut node = behind_a_slow_write();
+    let mut node = behind_a_slow_write(config());
     read_all(&mut node, MIB);
     let due = node.store.next_deadline().unwrap();
     assert!(due <= node.now + Duration::from_millis(8), "128 MiB/s");
@@ -468,10 +468,44 @@ fn consumers_give_way_to_writes_that_queue_and_followers_do_not() {
     check_read(&mut node, 102);
 }
 
+/// After how many ticks a consumer's read is done, if what `begin` asks of the disk takes so many.
+fn ticks_until_read(begin: fn(&mut Node<Slow>), takes: u32) -> u32 {
+    const TICK: Duration = Duration::from_micros(100);
+    let mut node = behind_a_slow_write(StoreConfig {
+        replay_bytes_per_second: 0,
+        ..config()
+    });
+    node.store.storage_mut().passing = Some(0);
+    begin(&mut node);
+    turn_until_held(&mut node);
+    let is_it = |event: &Event| matches!(event, Event::ReadDone { ticket, .. } if ticket.0 == 102);
+    let ticks = (0..1_000).find(|&tick| {
+        if tick == takes {
+            node.store.storage_mut().release();
+        }
+        (0..4).for_each(|_| node.turn());
+        node.now += TICK;
+        node.events.iter().any(is_it)
+    });
+    ticks.expect("no consumer is held for so long")
+}
+
+#[test]
+fn a_consumer_waits_for_a_pause_of_the_disk_but_not_for_long() {
+    let write = |node: &mut Node<Slow>| _ = node.append_sized(OTHER, 1, 100);
+    let read = |node: &mut Node<Slow>| start_read(node, GROUP, 1);
+    for begin in [write, read] {
+        let at_rest = ticks_until_read(begin, 0);
+        assert!(at_rest > 0, "it is spaced");
+        assert_eq!(ticks_until_read(begin, 2 * at_rest), 2 * at_rest);
+        assert!(ticks_until_read(begin, u32::MAX) < 6 * at_rest);
+    }
+}
+
 #[test]
 fn a_read_whose_file_goes_before_its_turn_is_told_so() {
     for is_dropped in [true, false] {
-        let mut node = behind_a_slow_write();
+        let mut node = behind_a_slow_write(config());
         if is_dropped {
             node.store.drop_group(GROUP).unwrap();
         } else {

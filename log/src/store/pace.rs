@@ -6,6 +6,10 @@
 //! take on average. While writes are even, nothing waits; the writes of all
 //! shards count, and nodes that share a disk see one another's reads in their own writes.
 //!
+//! It matters when a read begins, too. A synced write is up to three requests, one after the other, and each waits
+//! for all that was asked before it. So a read goes soon if its store has nothing else at the disk, and later if it has:
+//! the disk is at work for most of the time, and its queue stays short.
+//!
 //! Writes may be slow for reasons of their own. So there is a rate below which reads are never held, and
 //! it is well above that of writes: who is behind can catch up.
 
@@ -18,10 +22,6 @@ pub(super) const PIECE_BYTES: usize = 1 << 20;
 /// How many times as long as the fastest one writes may take on average, before reads are spaced.
 const TOLERATED: u32 = 2;
 
-/// Pieces are so many times as far apart as writes take too long (`docs/performance/readers.md`, "A reader far
-/// behind").
-const GAIN: u32 = 2;
-
 /// Over about how many writes the mean is taken.
 const WRITES_IN_MEAN: u32 = 64;
 
@@ -33,6 +33,25 @@ const READ_FOR_EACH: u64 = 4;
 
 /// How late a read may begin without putting off the next: timers count milliseconds.
 const SLACK: Duration = Duration::from_millis(2);
+
+/// What a store has under way when a read is to begin.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum UnderWay {
+    Nothing,
+    /// Of groups' files.
+    ReadsOrWrites,
+}
+
+impl UnderWay {
+    /// Pieces are so many times as far apart as writes take too long (`docs/performance/readers.md`, "A reader far
+    /// behind"). They do not wait for a pause: a store of many groups has none.
+    const fn gain(self) -> u32 {
+        match self {
+            UnderWay::Nothing => 1,
+            UnderWay::ReadsOrWrites => 4,
+        }
+    }
+}
 
 /// How long writes take.
 #[derive(Debug, Default)]
@@ -64,11 +83,16 @@ impl WriteTimes {
 
     /// How far apart reads of a [piece](PIECE_BYTES) each are to begin. The rates are bytes a second:
     /// what may be read in any case, and what is written.
-    pub(super) fn spacing(&self, read_rate_min: u64, write_rate: u64) -> Duration {
+    pub(super) fn spacing(
+        &self,
+        under_way: UnderWay,
+        read_rate_min: u64,
+        write_rate: u64,
+    ) -> Duration {
         let too_long = self.mean.saturating_sub(self.fastest() * TOLERATED);
         let rate = read_rate_min.saturating_add(write_rate.saturating_mul(READ_FOR_EACH));
         let most = Duration::from_micros(PIECE_BYTES as u64 * 1_000_000 / rate.max(1));
-        (too_long * GAIN).min(most)
+        (too_long * under_way.gain()).min(most)
     }
 }
 
@@ -136,7 +160,7 @@ mod tests {
 
     #[test]
     fn reads_are_spaced_by_how_long_writes_queue_not_by_how_slow_the_disk_is() {
-        let spacing = |writes: &[_]| after(writes).spacing(0, 0);
+        let spacing = |writes: &[_]| after(writes).spacing(UnderWay::Nothing, 0, 0);
         assert_eq!(spacing(&[(100, 10 * MS)]), Duration::ZERO);
         let little = spacing(&[(1, MS), (300, 4 * MS)]);
         let much = spacing(&[(1, MS), (300, 6 * MS)]);
@@ -150,9 +174,11 @@ mod tests {
     #[test]
     fn however_slow_writes_are_readers_are_faster() {
         let times = after(&[(1, MS), (20, 100 * MS)]);
-        assert_eq!(times.spacing(100 * MIB, 0), 10 * MS);
-        assert_eq!(times.spacing(100 * MIB, 100 * MIB), 2 * MS);
-        assert_eq!(times.spacing(u64::MAX, u64::MAX), Duration::ZERO);
+        for under_way in [UnderWay::Nothing, UnderWay::ReadsOrWrites] {
+            assert_eq!(times.spacing(under_way, 100 * MIB, 0), 10 * MS);
+            assert_eq!(times.spacing(under_way, 100 * MIB, 100 * MIB), 2 * MS);
+            assert_eq!(times.spacing(under_way, u64::MAX, u64::MAX), Duration::ZERO);
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use highwater_record::{Buffer, Offset};
 
 use super::bookmarks::Name;
-use super::pace::PIECE_BYTES;
+use super::pace::{PIECE_BYTES, UnderWay};
 use super::{Action, Store};
 use crate::alarm::{Alarm, Damage};
 use crate::entry::Entry;
@@ -201,7 +201,12 @@ impl<S: Storage> Store<S> {
         }
         let least = self.config.replay_bytes_per_second;
         let written = self.write_rate.at(self.now);
-        self.commons.disk().write_times.spacing(least, written)
+        let under_way = match self.writes_in_flight == 0 && self.jobs.is_empty() {
+            true => UnderWay::Nothing,
+            false => UnderWay::ReadsOrWrites,
+        };
+        let disk = self.commons.disk();
+        disk.write_times.spacing(under_way, least, written)
     }
 
     /// When the next [read in turn](Store::read_in_turn) is due, if one waits. It is part of

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use cluster::{Acknowledged, Cluster, Load, PATIENCE, check_records, describe, say, wait_for};
-use highwater_client::{Offset, Record, StartAt, TopicName, TopicPartition, blocking};
+use highwater_client::{LentRecord, Offset, Record, StartAt, TopicName, TopicPartition, blocking};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -44,6 +44,35 @@ fn consume_waits_for_the_successor_of_a_leader_that_has_just_died() {
     cluster.node(2).kill();
     let read = cluster.highwater(&["consume", "t", "--transport", "tcp"]);
     assert!(read.status.success(), "{read:?}");
+}
+
+#[test]
+fn records_that_are_handed_over_together_wait_for_the_successor_too() {
+    let _alone = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cluster = Cluster::start(&[]);
+    let topic = cluster.create_topic("t", PARTITIONS, &[]);
+    let client = cluster.client();
+    let producer = client.producer(|it| it);
+    cluster.node(2).kill();
+    // Each partition's are more than one call takes.
+    let value = [7; 30_000];
+    let record = |partition| LentRecord {
+        partition: Some(partition),
+        ..LentRecord::of_value(&value)
+    };
+    let records: Vec<_> = (0..PARTITIONS).flat_map(|it| [record(it); 3]).collect();
+    let (mut rest, mut stretches) = (&records[..], Vec::new());
+    while !rest.is_empty() {
+        stretches.extend(producer.send_some(&topic, &mut rest).unwrap());
+    }
+    let mut places = Vec::new();
+    for stretch in stretches {
+        let first = client.wait(stretch.delivery).unwrap();
+        let offsets = (first.offset.0..).take(stretch.records_count);
+        places.extend(offsets.map(|offset| (first.partition.partition, offset)));
+    }
+    let expected = (0..PARTITIONS).flat_map(|it| [(it, 0), (it, 1), (it, 2)]);
+    assert_eq!(places, expected.collect::<Vec<_>>());
 }
 
 /// Each node leads enough of them for a fetch session, in which all are quiet but the one that was written last.

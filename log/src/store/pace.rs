@@ -44,7 +44,7 @@ pub(super) enum UnderWay {
 
 impl UnderWay {
     /// Pieces are so many times as far apart as writes take too long (`docs/performance/readers.md`, "A reader far
-    /// behind"). They do not wait for a pause: a store of many groups has none.
+    /// behind"). So a read waits for a pause only for a while: a store of many groups has none.
     const fn gain(self) -> u32 {
         match self {
             UnderWay::Nothing => 1,

@@ -10,6 +10,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import host
 from loads import Load
 from memory import untouched
 from processes import Failed
@@ -27,20 +28,33 @@ class BareDisk:
     """A limit and no peer. A thread for each file writes it from its front, again and again."""
 
     def __init__(self, folder: pathlib.Path):
+        self.folder = folder
         self.paths = [folder / f"file-{number}" for number in range(FILES)]
         self.data = untouched(WRITE_BYTES)
         self.data.write(os.urandom(WRITE_BYTES))
 
     def measure(self, load: Load) -> dict:
         """What one replica gets of it."""
-        try:
-            self._write(writes=WRITES_A_FILE)
-            counted_from = time.monotonic() + load.warm_up
-            ended = self._write(until=counted_from + load.seconds)
-        except OSError as error:
-            raise Failed(f"direct writes below {self.paths[0].parent}: {error.strerror}") from error
+        self._write(writes=WRITES_A_FILE)
+        counted_from = time.monotonic() + load.warm_up
+        ended = self._write(until=counted_from + load.seconds)
         writes = sum(counted_from < at <= counted_from + load.seconds for at in ended)
         return {"bytes_per_second": writes * WRITE_BYTES / REPLICAS / load.seconds, "cpu_seconds_per_gb": None}
+
+    def host_cost(self, load: Load) -> dict:
+        """Behind `measure`: how many processors the machine gets while it writes nothing, and how many seconds of them
+        the host takes beyond that for a GB that each replica writes."""
+        with host.never_idle(self.folder):
+            start, stolen = time.monotonic(), host.stolen_seconds()
+            time.sleep(load.seconds)
+            by_others = (host.stolen_seconds() - stolen) / (time.monotonic() - start)
+            start, stolen = time.monotonic(), host.stolen_seconds()
+            writes = len(self._write(until=start + load.seconds))
+            for_disk = host.stolen_seconds() - stolen - by_others * (time.monotonic() - start)
+        if not writes:
+            raise Failed(f"nothing was written within {load.seconds:g} s")
+        return {"processors": len(host.processors()) - by_others,
+                "host_seconds_per_gb": max(0, for_disk) / (writes * WRITE_BYTES / REPLICAS / 1e9)}
 
     def _write(self, writes: int | None = None, until: float = float("inf")) -> list[float]:
         """So many to each file, or until then. Gives when each was durable."""
@@ -58,6 +72,8 @@ class BareDisk:
         with ThreadPoolExecutor(len(self.paths)) as threads:
             try:
                 list(threads.map(write, self.paths))
+            except OSError as error:
+                raise Failed(f"direct writes below {self.folder}: {error.strerror}") from error
             finally:
                 is_over.set()
         return ended

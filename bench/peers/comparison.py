@@ -11,7 +11,7 @@ from bare_disk import BareDisk
 from loads import BarePath, KafkaDriver, Load, NatsDriver
 from peers import BARE_DISK, BARE_PATH, KAFKAS, NATS, OURS, PEERS, say
 from processes import Failed, Unavailable, cpu_seconds, disk_bytes, run, wait_for
-from report import Results, ratio_table, table
+from report import Results, processor_table, ratio_table, table
 
 SYNC_PATIENCE_S = 300
 # What a server may keep behind a deleted topic: its own logs, and files that it prepares.
@@ -118,8 +118,11 @@ class Comparison:
         paced = dataclasses.replace(self.load, rate=self.options.rate, linger_ms=linger_ms)
         if isinstance(driver, BarePath):
             self._cell(number, name, "latency", lambda: driver.latency(paced))
-        if isinstance(driver, BarePath | BareDisk):
             self._cell(number, name, "throughput", lambda: driver.measure(self.load))
+            return
+        if isinstance(driver, BareDisk):
+            if self._cell(number, name, "throughput", lambda: driver.measure(self.load)):
+                self._cell(number, name, "host", lambda: driver.host_cost(self.load))
             return
         with self._topic(driver, number, name) as topic:
             if topic and self._cell(number, name, "throughput", lambda: driver.produce(topic, self.load)):
@@ -183,6 +186,9 @@ class Comparison:
         print(table(self.results, names))
         print()
         print(ratio_table(self.results, [name for name in OURS if name in names], theirs))
+        if costs := self.results.reports.get((BARE_DISK, "host")):
+            print()
+            print(processor_table(self.results, [name for name in names if name in (*OURS, BARE_PATH)], costs))
         if self.idle:
             print(f"\nKafka's brokers, kept warm, used {sum(self.idle) / len(self.idle):.2f} of a core "
                   "while others had their turn")

@@ -43,11 +43,13 @@ def all_cpu(report: dict) -> float | None:
     return report["server_cpu_seconds_per_gb"] + report["client_cpu_seconds_per_gb"]
 
 
+THROUGHPUT = Column("MB/s", "throughput", lambda it: it["bytes_per_second"] / 1e6)
+ALL_CPU = Column("with client", "throughput", all_cpu, 1)
 COLUMNS = [
-    Column("MB/s", "throughput", lambda it: it["bytes_per_second"] / 1e6),
+    THROUGHPUT,
     Column("records/s", "throughput", lambda it: it.get("records_per_second"), has_ratio=False),
     Column("CPU s/GB servers", "throughput", lambda it: it.get("server_cpu_seconds_per_gb"), 1),
-    Column("with client", "throughput", all_cpu, 1),
+    ALL_CPU,
     Column("consume MB/s", "consume", lambda it: it["bytes_per_second"] / 1e6),
     Column("second MB/s", "consume second", lambda it: it["bytes_per_second"] / 1e6),
     Column("third MB/s", "consume third", lambda it: it["bytes_per_second"] / 1e6),
@@ -126,6 +128,20 @@ def ratio_table(results: Results, ours: list[str], theirs: list[str]) -> str:
             cells = [f"{ratio:.3g}" if ratio is not None else "-" for ratio in ratios]
             rows.append([f"{first} / {second}", *cells])
     return "\n".join(aligned(rows))
+
+
+def processor_table(results: Results, names: list[str], costs: list[dict]) -> str:
+    """What each would have if the processors never rested, by its own time for a GB and that of the host for the disk."""
+    processors, host = (Spread.of([it[key] for it in costs]) for key in ("processors", "host_seconds_per_gb"))
+    rows = [["", "CPU s/GB with the host's", "allow MB/s", "reached"]]
+    for name in names:
+        rate, own = results.spread(name, THROUGHPUT), results.spread(name, ALL_CPU)
+        if rate and own:
+            seconds = own.median + host.median
+            allowed = processors.median / seconds * 1e3
+            rows.append([name, f"{seconds:.1f}", f"{allowed:,.0f}", f"{rate.median / allowed:.2f}"])
+    said = f"of {processors.text(2)} processors, the host takes {host.text(2)} s for a GB that three replicas write"
+    return "\n".join([said, *(aligned(rows) if rows[1:] else [])])
 
 
 def aligned(rows: list[list[str]]) -> list[str]:

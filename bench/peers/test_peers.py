@@ -16,6 +16,7 @@ from unittest import mock
 import bare_disk
 import bare_reader
 import builds
+import host
 import kafka_site
 import loads
 import memory
@@ -27,7 +28,7 @@ import scale
 import sparse
 from comparison import Comparison
 from processes import Failed, Servers, Unavailable
-from report import COLUMNS, Results, Spread, medians, ratio_table, table
+from report import COLUMNS, Results, Spread, medians, processor_table, ratio_table, table
 
 FOLDER = pathlib.Path("/data")
 MB = next(column for column in COLUMNS if column.title == "MB/s")
@@ -363,11 +364,51 @@ class Turns(unittest.TestCase):
 
         # Each write takes a second: two fill the file, one warms up, three count.
         clock = mock.Mock(monotonic=lambda: len(offsets))
-        with mock.patch.multiple(bare_disk, FILES=1, WRITES_A_FILE=2, time=clock), mock.patch("os.pwrite", write):
-            results = self.compare(peers.BARE_DISK).results
+        cost = {"processors": 2, "host_seconds_per_gb": 1.5}
+        with (mock.patch.multiple(bare_disk, FILES=1, WRITES_A_FILE=2, time=clock), mock.patch("os.pwrite", write),
+              mock.patch.object(bare_disk.BareDisk, "host_cost", return_value=cost)):
+            comparison = self.compare(peers.BARE_DISK)
+        results = comparison.results
         self.assertEqual(offsets, [0, 1] * 3)
         self.assertAlmostEqual(results.spread(peers.BARE_DISK, MB).median, bare_disk.WRITE_BYTES / 3e6)
         self.assertIsNone(results.spread(peers.BARE_DISK, CPU))
+        with contextlib.redirect_stdout(io.StringIO()) as printed:
+            comparison.print()
+        self.assertIn("the host takes 1.50 [1.50-1.50] s", printed.getvalue())
+
+    def test_the_hosts_cost_is_what_it_takes_beyond_that_of_a_machine_that_writes_nothing(self):
+        machine = {"now": 0, "stolen": 0}
+
+        def passes(seconds: float, stolen: float) -> None:
+            machine["now"] += seconds
+            machine["stolen"] += seconds * stolen
+
+        # Neighbours take a quarter of a processor. Each write takes a second, and half a processor more.
+        clock = mock.Mock(monotonic=lambda: machine["now"], sleep=lambda seconds: passes(seconds, 0.25))
+        with (mock.patch.multiple(bare_disk, FILES=1, time=clock),
+              mock.patch("os.pwrite", lambda *_: passes(1, 0.75) or bare_disk.WRITE_BYTES),
+              mock.patch("host.stolen_seconds", lambda: machine["stolen"])):
+            cost = bare_disk.BareDisk(self.folder).host_cost(loads.Load(1_024, 6, 4, 1, 3))
+        self.assertEqual(cost["processors"], len(host.processors()) - 0.25)
+        self.assertAlmostEqual(cost["host_seconds_per_gb"], 0.5 / (bare_disk.WRITE_BYTES / 3e9))
+
+    def test_steal_counts_of_the_processors_that_may_be_used(self):
+        stat = mock.Mock(read_text=lambda: "cpu  1 2 3 4 5 6 7 700 9 10\ncpu0 1 2 3 4 5 6 7 100 9 10\n"
+                                           "cpu1 1 2 3 4 5 6 7 200 9 10\ncpu10 1 2 3 4 5 6 7 400 9 10\nctxt 5\n")
+        with mock.patch.multiple(host, STAT=stat, processors=lambda: {0, 1}):
+            self.assertEqual(host.stolen_seconds(), 300 / os.sysconf("SC_CLK_TCK"))
+
+    def test_each_processor_has_a_loop_that_gives_way_and_is_ended(self):
+        with tempfile.TemporaryDirectory() as folder, host.never_idle(pathlib.Path(folder)) as loops:
+            self.assertCountEqual(map(os.sched_getaffinity, loops.pids), [{it} for it in host.processors()])
+            self.assertEqual(set(map(os.sched_getscheduler, loops.pids)), {os.SCHED_IDLE})
+        self.assertNotIn(None, [loop.process.returncode for loop in loops.all])
+
+    def test_processors_allow_what_is_left_of_them_by_all_that_a_gb_costs(self):
+        results = Results(20_000)
+        results.add("ours", "throughput", report(300, server=2, client=1))
+        said = processor_table(results, ["ours", "failed"], [{"processors": 1.6, "host_seconds_per_gb": 1}])
+        self.assertEqual([line.split() for line in said.splitlines()[2:]], [["ours", "4.0", "400", "0.75"]])
 
     def test_a_bare_disk_that_cannot_be_written_says_where(self):
         with self.assertRaisesRegex(Failed, "below /nowhere: No such file"):

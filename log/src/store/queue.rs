@@ -3,7 +3,7 @@
 //! A write costs the kernel about the same whatever its size: three requests to the disk, and a thread
 //! that sleeps for each. What the disk cannot take at once waits in any case. In the kernel it stays the
 //! write that it was; here it takes along whatever comes for its group meanwhile. So the further a store is
-//! behind, the fewer writes it needs (`docs/performance.md`, "A thousand partitions").
+//! behind, the fewer writes it needs (`docs/performance/thousand.md`).
 //!
 //! How many a disk can take at once goes by how long it needs for one (Little's law): one whose sync takes
 //! 5 ms does them side by side, and would rest for most of the time with as few as fill a fast one.

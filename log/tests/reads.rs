@@ -479,7 +479,7 @@ fn ticks_until_read(begin: fn(&mut Node<Slow>), takes: u32) -> u32 {
     begin(&mut node);
     turn_until_held(&mut node);
     let is_it = |event: &Event| matches!(event, Event::ReadDone { ticket, .. } if ticket.0 == 102);
-    let ticks = (0..1_000).find(|&tick| {
+    let ticks = (0..2_000).find(|&tick| {
         if tick == takes {
             node.store.storage_mut().release();
         }

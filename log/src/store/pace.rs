@@ -45,10 +45,13 @@ pub(super) enum UnderWay {
 impl UnderWay {
     /// Pieces are so many times as far apart as writes take too long (`docs/performance/readers.md`, "A reader far
     /// behind"). So a read waits for a pause only for a while: a store of many groups has none.
+    ///
+    /// Smaller gains do for the disk alone. But a reader takes processors too, and where those run out, the few
+    /// writes that meet it hardly move the mean.
     const fn gain(self) -> u32 {
         match self {
-            UnderWay::Nothing => 1,
-            UnderWay::ReadsOrWrites => 4,
+            UnderWay::Nothing => 3,
+            UnderWay::ReadsOrWrites => 12,
         }
     }
 }

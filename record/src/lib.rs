@@ -52,4 +52,5 @@ pub use layout::{
 pub use limits::BatchLimits;
 pub use on_demand::{OnDemand, Vacant};
 pub use record::{Header, Headers, HeadersIter, Record, RecordIter};
+pub use region::HUGE_PAGE_BYTES;
 pub use stamp::{body_crc, set_log_append_time, set_max_timestamp, set_producer, stamp};

@@ -32,6 +32,7 @@ mod memory;
 mod op;
 mod portable;
 mod real;
+mod stripes;
 mod system;
 mod uring;
 mod wake;

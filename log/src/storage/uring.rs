@@ -25,7 +25,7 @@ use super::op::total;
 use super::system::{Answer, Call, OpenFile, failed};
 use super::wake::Wake;
 use super::workers::{Finished, Job, Workers};
-use super::{Completion, Counters, Op, OpenError, Output, Storage, StorageError, Token};
+use super::{Completion, Counters, Op, OpenError, Output, Storage, StorageError, Token, stripes};
 
 /// Operations that the ring works on at a time; more wait outside. Also the size of its
 /// submission queue, so that all of them fit into one submission.
@@ -150,17 +150,15 @@ impl Storage for UringStorage {
         } in self.queued.drain(..)
         {
             let work = match call {
+                Call::Write { file, offset, data } if data.len() > stripes::SEGMENT_BYTES_MIN => {
+                    Work::gather(file, offset, vec![data], self.ring.alignment)
+                }
                 Call::Write { file, offset, data } => Work::Write { file, offset, data },
                 Call::Gather {
                     file,
                     offset,
                     pieces,
-                } => Work::Gather {
-                    file,
-                    offset,
-                    pieces,
-                    vectors: Vec::new(),
-                },
+                } => Work::gather(file, offset, pieces, self.ring.alignment),
                 Call::Read { file, offset, len } => {
                     match self.front.system.buffer(&file.path, len) {
                         Ok(buffer) => Work::Read {
@@ -594,6 +592,15 @@ impl InRing {
 }
 
 impl Work {
+    fn gather(file: Arc<OpenFile>, offset: u64, pieces: Vec<Buffer>, alignment: usize) -> Self {
+        Self::Gather {
+            file,
+            offset,
+            pieces: stripes::cut(offset, pieces, alignment),
+            vectors: Vec::new(),
+        }
+    }
+
     fn len(&self) -> usize {
         match self {
             Self::Write { data, .. } => data.len(),

@@ -42,6 +42,7 @@ contract! {
     create_refuses_bad_sizes,
     what_is_written_is_read_back,
     a_large_write_is_whole,
+    large_writes_are_whole_wherever_they_begin,
     a_part_of_a_shared_buffer_can_be_written,
     a_read_ends_with_the_file,
     a_file_cut_at_any_byte_reads_to_its_end,

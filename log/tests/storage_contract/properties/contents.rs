@@ -72,6 +72,27 @@ pub(crate) fn a_large_write_is_whole(subject: &Subject) {
     assert!(disk.read(file, 0, blocks)[..] == data[..]);
 }
 
+/// A storage may cut long stretches of memory by where they go in the file.
+pub(crate) fn large_writes_are_whole_wherever_they_begin(subject: &Subject) {
+    let mut disk = subject.open();
+    let block = disk.alignment();
+    let blocks = (3 << 20) / block;
+    let data = disk.blocks(blocks, 3);
+    for before in [1, 3, 15] {
+        let file = disk.create_and_open(&format!("a-{before}"), (before + 2 * blocks + 1) as u64);
+        disk.write(file, before as u64, &data);
+        let (front, back) = (data.slice(..70 * block), data.slice(70 * block..));
+        disk.done(Op::Gather {
+            file,
+            offset: ((before + blocks) * block) as u64,
+            pieces: vec![back.clone(), front.clone()],
+        });
+        let zeros = vec![0; before * block];
+        let written = [&zeros, &data[..], &back[..], &front[..], &zeros[..block]].concat();
+        assert!(disk.read(file, 0, written.len() / block)[..] == written[..]);
+    }
+}
+
 pub(crate) fn a_part_of_a_shared_buffer_can_be_written(subject: &Subject) {
     let mut disk = subject.open();
     let file = disk.create_and_open("a", 4);

@@ -1,8 +1,8 @@
 //! A shard: the partitions of one thread, stepped a turn at a time.
 //!
-//! One direction, one turn: what has come in is gathered, partitions decide and stage, the log is
-//! flushed once, and what is to go out goes out in one frame per peer and lane, with the
-//! service's messages in another behind it. Completions of
+//! One direction, one turn: what has come in is gathered, partitions decide and stage,
+//! what is to go out goes out in one frame per peer and lane, with the
+//! service's messages in another behind it, and the log is flushed once. Completions of
 //! the disk come back as inputs of a later turn. A turn never waits and does a bounded amount of
 //! work; whatever is left makes it ask for another.
 //!
@@ -196,6 +196,14 @@ impl<S: Storage, V: Service> Shard<S, V> {
 
     /// One turn. Take [outputs](Self::poll_output) after it until there are none.
     pub fn turn(&mut self, now: Now) -> Turn {
+        let turn = self.begin_turn(now);
+        self.end_turn();
+        turn
+    }
+
+    /// A [`turn`](Self::turn) up to where it starts its reads and writes, for an owner that wants
+    /// its outputs on their way first. Nothing but [`end_turn`](Self::end_turn) starts them.
+    pub fn begin_turn(&mut self, now: Now) -> Turn {
         self.counters.turns += 1;
         if self.failed {
             self.inputs.clear();
@@ -214,7 +222,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.look_at_stop(now);
         self.send_beats(now);
         let more_rounds = self.settle(now);
-        self.store.flush(now.monotonic);
+        self.store.begin_flush(now.monotonic);
         self.put_out_frames();
         self.put_out_service();
         self.forget_idle_producers();
@@ -229,6 +237,20 @@ impl<S: Storage, V: Service> Shard<S, V> {
             next_deadline,
             more,
         }
+    }
+
+    /// Whether the turn that has begun has work for both a peer and the disk, and its outputs are not
+    /// taken yet. The peer's is the more urgent: a commit waits for the way there, a write and the way
+    /// back, and the write here is done in that time (Ongaro's thesis, 10.2.1).
+    #[must_use]
+    pub fn sends_beside_disk(&self) -> bool {
+        let is_frame = |output: &Output| matches!(output, Output::PeerFrame { .. });
+        self.store.has_unflushed() && self.outputs.iter().any(is_frame)
+    }
+
+    /// Starts the reads and writes of the turn that has [begun](Self::begin_turn).
+    pub fn end_turn(&mut self) {
+        self.store.end_flush();
     }
 
     /// The next thing for the outside to do; `None` when there is nothing more.

@@ -108,6 +108,8 @@ pub struct Store<S> {
     /// By their paths, directories that are synced for whoever waits for that.
     shared_syncs: BTreeMap<&'static str, SharedSync>,
     next_token: u64,
+    /// Whether the storage was given an operation since it was last flushed.
+    unflushed: bool,
     jobs: BTreeMap<u64, ReadJob>,
     next_job: u64,
     spaced: Spaced<ReadJob>,
@@ -430,6 +432,14 @@ impl<S: Storage> Store<S> {
 impl<S: Storage> Store<S> {
     /// Starts all that can be started, with one submission.
     pub fn flush(&mut self, now: Duration) {
+        self.begin_flush(now);
+        self.end_flush();
+    }
+
+    /// The first half of a [`flush`](Store::flush): queues all that can be started. For an owner with
+    /// something more urgent to do before the submission, which is a system call. It may not
+    /// start before [`end_flush`](Store::end_flush).
+    pub fn begin_flush(&mut self, now: Duration) {
         self.now = self.now.max(now);
         if self.failed {
             return;
@@ -455,7 +465,20 @@ impl<S: Storage> Store<S> {
         }
         self.write_journal();
         self.start_due_reads();
-        self.storage.flush();
+    }
+
+    /// Whether an operation waits for [`end_flush`](Store::end_flush).
+    #[must_use]
+    pub const fn has_unflushed(&self) -> bool {
+        self.unflushed
+    }
+
+    /// The second half of a [`flush`](Store::flush): starts what is queued, with one submission.
+    pub fn end_flush(&mut self) {
+        self.unflushed = false;
+        if !self.failed {
+            self.storage.flush();
+        }
     }
 
     /// Moves what has happened to `out`.
@@ -627,6 +650,7 @@ impl<S: Storage> Store<S> {
         self.next_token += 1;
         self.actions.insert(token, action);
         self.storage.submit(token, op);
+        self.unflushed = true;
     }
 
     /// Syncs a directory that many change, with the next sync that begins.

@@ -246,8 +246,7 @@ impl<S: Storage + 'static> Thread<S> {
             if let Some(peers) = &self.peers {
                 peers.drain(&*self);
             }
-            let turn = self.turn();
-            self.deliver();
+            let turn = self.turn().await;
             self.tell_of_replicas();
             self.offer_held();
             self.check_stop();
@@ -263,10 +262,22 @@ impl<S: Storage + 'static> Thread<S> {
         }
     }
 
-    fn turn(&self) -> Turn {
+    async fn turn(&self) -> Turn {
+        let turn = self.begin_turn();
+        let peers_first = self.peers.is_some() && self.shard.borrow().sends_beside_disk();
+        self.deliver();
+        if peers_first {
+            // The links' tasks send now, and so not behind the disk's system call.
+            yield_now().await;
+        }
+        self.shard.borrow_mut().end_turn();
+        turn
+    }
+
+    fn begin_turn(&self) -> Turn {
         let mut shard = self.shard.borrow_mut();
         let applied = shard.service().cluster().controller().applied();
-        let turn = shard.turn(self.clock.now());
+        let turn = shard.begin_turn(self.clock.now());
         if let Some(places) = &self.places
             && shard.service().cluster().controller().applied() != applied
         {

@@ -133,6 +133,7 @@ impl<S: Storage> Store<S> {
             actions: FxHashMap::default(),
             shared_syncs: BTreeMap::new(),
             next_token: 0,
+            unflushed: false,
             jobs: BTreeMap::new(),
             next_job: 0,
             spaced: Spaced::new(),

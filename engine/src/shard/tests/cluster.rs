@@ -253,7 +253,7 @@ impl Cluster {
         &mut self.nodes.get_mut(&id).unwrap().shard
     }
 
-    fn clock(&self) -> Now {
+    pub(super) fn clock(&self) -> Now {
         Now {
             monotonic: self.now,
             wall_ms: EPOCH_MS + self.jumped_ms + i64::try_from(self.now.as_millis()).unwrap(),

@@ -21,6 +21,7 @@ mod room;
 mod spare;
 mod stalling;
 mod stop;
+mod turns;
 mod windows;
 
 use std::time::Duration;

@@ -28,7 +28,7 @@ import bare_reader
 from highwater_site import NODES, HighwaterSite
 from loads import KafkaDriver, Load
 from peers import SEGMENT, say
-from processes import POLL_S, Servers, run, said_in_a_line, wait_for
+from processes import POLL_S, Failed, Servers, run, said_in_a_line, wait_for
 from report import Spread, aligned
 from run import ROOT, WRITTEN_MAX
 from scale import FILL_S, PATIENCE_S, drop_from_cache, metric, own_bytes, site
@@ -40,7 +40,9 @@ SHARE = 0.6
 LEAD_S = 0.5
 # Of the topic that is written while somebody stands still: their windows are many times a node's memory.
 PARTITIONS = 100
-FULL_LOAD = Load(RECORD_BYTES, PARTITIONS, producers=4, warm_up=0, seconds=5)
+FULL_LOAD = Load(RECORD_BYTES, PARTITIONS, producers=4, warm_up=0, seconds=FILL_S)
+# What is acknowledged meanwhile at least, however long that takes: four times the 512 MB that a server may have.
+MISSED_BYTES = 2_048_000_000
 
 
 def parse(words: list[str] | None = None) -> argparse.Namespace:
@@ -60,7 +62,7 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
         parser.error("a linger is 0 or more")
     if not os.access(options.binary, os.X_OK):
         parser.error(f"{options.binary} is no program: `cargo build --release` makes it")
-    need = max(NODES * options.gigabytes * 1e9 + FILL_S * WRITTEN_MAX, 3 * FULL_LOAD.seconds * WRITTEN_MAX)
+    need = max(NODES * options.gigabytes * 1e9 + FILL_S * WRITTEN_MAX, 3 * (NODES * MISSED_BYTES + FILL_S * WRITTEN_MAX))
     if not options.dir.is_dir() or shutil.disk_usage(options.dir).free < need:
         parser.error(f"{options.dir} is no folder with {need / 1e9:.0f} GB free, which may be written")
     return options
@@ -145,12 +147,18 @@ def stopped(pid: int) -> Iterator[None]:
 
 
 def under_load(driver: KafkaDriver) -> str:
+    """By bytes and not by time, of which a failover may take most."""
+    acknowledged, most, end = 0, 0, time.monotonic() + PATIENCE_S
     with ThreadPoolExecutor() as beside:
-        load, most = beside.submit(driver.produce, "busy", FULL_LOAD), 0
-        while not load.done():
-            most = max(most, *(own_bytes([pid]) for pid in driver.site.servers.pids))
-            time.sleep(POLL_S)
-    return f"{load.result()['bytes_per_second'] / 1e6:.0f} MB/s, at most {most / 1e6:.0f} MB in a server"
+        while acknowledged < MISSED_BYTES:
+            if time.monotonic() > end:
+                raise Failed(f"only {acknowledged / 1e6:.0f} MB were acknowledged in {PATIENCE_S} s")
+            load = beside.submit(driver.produce, "busy", FULL_LOAD)
+            while not load.done():
+                most = max(most, *(own_bytes([pid]) for pid in driver.site.servers.pids))
+                time.sleep(POLL_S)
+            acknowledged += load.result()["bytes"]
+    return f"at most {most / 1e6:.0f} MB in a server while {acknowledged / 1e9:.1f} GB were acknowledged"
 
 
 def who_stands_still(options: argparse.Namespace) -> Iterator[str]:

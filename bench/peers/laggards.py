@@ -41,7 +41,7 @@ LEAD_S = 0.5
 # Of the topic that is written while somebody stands still: their windows are many times a node's memory.
 PARTITIONS = 100
 FULL_LOAD = Load(RECORD_BYTES, PARTITIONS, producers=4, warm_up=0, seconds=FILL_S)
-# What is acknowledged meanwhile at least, however long that takes: four times the 512 MB that a server may have.
+# What is acknowledged meanwhile at least: four times the 512 MB that a server may have.
 MISSED_BYTES = 2_048_000_000
 
 

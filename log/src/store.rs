@@ -437,8 +437,8 @@ impl<S: Storage> Store<S> {
     }
 
     /// The first half of a [`flush`](Store::flush): queues all that can be started. For an owner with
-    /// something more urgent to do before the submission, which is a system call. It may not
-    /// start before [`end_flush`](Store::end_flush).
+    /// something more urgent to do before the submission, which is a system call. Only
+    /// [`end_flush`](Store::end_flush) makes sure that it starts.
     pub fn begin_flush(&mut self, now: Duration) {
         self.now = self.now.max(now);
         if self.failed {

@@ -202,7 +202,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
     }
 
     /// A [`turn`](Self::turn) up to where it starts its reads and writes, for an owner that wants
-    /// its outputs on their way first. Nothing but [`end_turn`](Self::end_turn) starts them.
+    /// its outputs on their way first. Only [`end_turn`](Self::end_turn) makes sure that they start.
     pub fn begin_turn(&mut self, now: Now) -> Turn {
         self.counters.turns += 1;
         if self.failed {

@@ -1,6 +1,7 @@
 //! From a producer to a consumer, at a fixed rate: how long a record takes from when it was to be
 //! sent until it is read.
 
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,6 +104,7 @@ impl EndToEndLoad {
         MixedLoad {
             produce,
             consumers: 1,
+            fan_out: NonZeroU8::MIN,
             fetch_bytes: None,
         }
     }

@@ -1,6 +1,7 @@
 //! Producers and consumers at once: what both sides get through, and how long a record takes from
 //! one to the other.
 
+use std::num::NonZeroU8;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -26,6 +27,9 @@ pub struct MixedLoad {
     pub produce: ProduceLoad,
     /// How many consumers read side by side, each its share of the partitions.
     pub consumers: usize,
+    /// How many times each record is read: there are as many sets of consumers, each with a client and a
+    /// thread of its own, as programs would be that follow the same topic.
+    pub fan_out: NonZeroU8,
     /// How many bytes of one partition a fetch asks for at most; nothing for the client's default.
     pub fetch_bytes: Option<usize>,
 }
@@ -51,7 +55,7 @@ pub struct MixedReport {
     pub seconds: f64,
     /// What was acknowledged.
     pub produced: Side,
-    /// What was read.
+    /// What was read; a record counts as often as it was.
     pub consumed: Side,
     /// Records that were to be sent while it counted and never were.
     pub unsent: u64,
@@ -65,8 +69,8 @@ pub struct MixedReport {
     pub usage: Usage,
 }
 
-/// Sends, reads and counts. Producers and consumers each get a client of the cluster, and the consumers a
-/// thread.
+/// Sends, reads and counts. The producers get a client of the cluster, and each set of consumers a client
+/// and a thread.
 ///
 /// # Errors
 /// When a record is not acknowledged or not read, or there are none while it counts.
@@ -118,7 +122,10 @@ impl Run {
 pub(crate) async fn run(cluster: &ClientBuilder, load: &MixedLoad) -> Result<Run> {
     let produce = &load.produce;
     let client = &cluster.clone().connect().await?;
-    let consumers = Assigned::at_the_end(cluster, load).await?;
+    let mut consumers = Vec::new();
+    for _ in 0..load.fan_out.get() {
+        consumers.push(Assigned::at_the_end(cluster, load).await?);
+    }
     produce.progress.begin("produce");
     let window = Window::new(Instant::now(), produce.warm_up, produce.duration);
     let counting = Counting::new(window, produce);

@@ -21,7 +21,7 @@ use crate::stamp::Stamps;
 #[derive(Debug)]
 pub(crate) struct Readers {
     readers: Vec<Reader>,
-    _thread: Apart,
+    _threads: Vec<Apart>,
 }
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ struct Reader {
     task: JoinHandle<Result<Counted>>,
 }
 
-/// Consumers, each with its partitions, that do not read yet.
+/// Consumers that share all partitions among them, and do not read yet.
 #[derive(Debug)]
 pub(crate) struct Assigned {
     consumers: Vec<(Consumer, Vec<u32>)>,
@@ -93,20 +93,23 @@ fn shares(partitions: &[u32], number: usize) -> Result<Vec<Vec<u32>>> {
 
 impl Readers {
     /// Starts them; what is not of this run is read, and not counted.
-    pub(crate) fn start(assigned: Assigned, counting: Counting, stamps: Stamps) -> Readers {
-        let Assigned { consumers, thread } = assigned;
-        let readers = consumers.into_iter().map(|(consumer, partitions)| {
-            let (expect, expected) = oneshot::channel();
-            let reading = read(consumer, counting, stamps, expected);
-            Reader {
-                partitions,
-                expect,
-                task: thread.runtime.spawn(reading),
+    pub(crate) fn start(sets: Vec<Assigned>, counting: Counting, stamps: Stamps) -> Readers {
+        let (mut readers, mut threads) = (Vec::new(), Vec::new());
+        for Assigned { consumers, thread } in sets {
+            for (consumer, partitions) in consumers {
+                let (expect, expected) = oneshot::channel();
+                let reading = read(consumer, counting, stamps, expected);
+                readers.push(Reader {
+                    partitions,
+                    expect,
+                    task: thread.runtime.spawn(reading),
+                });
             }
-        });
+            threads.push(thread);
+        }
         Readers {
-            readers: readers.collect(),
-            _thread: thread,
+            readers,
+            _threads: threads,
         }
     }
 

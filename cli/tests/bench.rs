@@ -195,6 +195,22 @@ fn what_is_sent_is_read_at_the_tail_meanwhile() {
 }
 
 #[test]
+fn each_set_of_consumers_fetches_all_records() {
+    let dev = Dev::start(1, &[]);
+    let sets = ["mixed", "--fan-out", "3", "--consumers", "2"];
+    let short = ["--rate", "500", "--seconds", "1", "--warm-up", "0"];
+    let printed = bench(&dev, &[&sets[..], &short].concat());
+    assert_eq!(lines(&printed)[1]["fan_out"], 3);
+    let node = &lines(&dev.run(&["--json", "status"], b""))[0];
+    let count = |name: &str| node["counters"][name].as_u64().unwrap();
+    assert!(count("produced_records") > 0, "{node}");
+    assert!(
+        count("fetched_records") >= 3 * count("produced_records"),
+        "{node}"
+    );
+}
+
+#[test]
 fn records_have_the_keys_and_the_sizes_that_were_asked_for() {
     let dev = Dev::start(1, &[]);
     let content = ["--keys", "3", "--record-bytes", "100-200"];

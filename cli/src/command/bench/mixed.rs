@@ -1,5 +1,8 @@
 //! `highwater bench mixed`.
 
+use std::num::NonZeroU8;
+
+use clap::builder::TypedValueParser;
 use highwater_bench::{MixedLoad, MixedReport, Side, mixed};
 use serde_json::json;
 
@@ -16,6 +19,11 @@ pub(super) struct Arguments {
     /// How many consumers read side by side, each its share of the partitions.
     #[arg(long, value_name = "N", default_value_t = 1)]
     consumers: usize,
+    /// How many times each record is read, up to 255: by as many sets of those consumers, each with
+    /// connections and a thread of its own. What all of them read is added up.
+    #[arg(long, value_name = "N", default_value_t = NonZeroU8::MIN)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..).try_map(NonZeroU8::try_from))]
+    fan_out: NonZeroU8,
     /// How many bytes of one partition a fetch asks for at most; a batch is always answered whole
     /// [default: what the client asks for by itself, 2 MiB].
     #[arg(long, value_name = "BYTES")]
@@ -47,6 +55,7 @@ impl Arguments {
         let load = MixedLoad {
             produce: self.load.produce(self.producers, self.linger_ms, rate),
             consumers: self.consumers,
+            fan_out: self.fan_out,
             fetch_bytes: self.fetch_bytes,
         };
         let produce = &load.produce;
@@ -62,6 +71,7 @@ impl Arguments {
             || {
                 let mut object = with_kind("mixed", json!(report));
                 object["rate"] = json!(rate);
+                object["fan_out"] = json!(load.fan_out);
                 ratios.put(object)
             },
         )

@@ -20,6 +20,8 @@ LEFT_BYTES_MAX = 128 << 20
 # use up what as long a filling has written; the second goes through those files as fast as a run, and then on. One long
 # filling leaves more than a run needs, and some disks are fast only while few of their blocks are in use.
 FILLING_RUNS = (1, 1.2)
+# One reader at the tail has no more than producers bring. Several show what it costs to serve them.
+TAIL_READERS = {"tail": 1, "tail of four": 4}
 
 
 class Comparison:
@@ -132,9 +134,10 @@ class Comparison:
                         break
         if isinstance(driver, KafkaDriver):
             self._condition(name, driver)
-            with self._topic(driver, number, name) as topic:
-                if topic:
-                    self._cell(number, name, "tail", lambda: driver.tail(topic, self.load))
+            for cell, readers in TAIL_READERS.items():
+                with self._topic(driver, number, name) as topic:
+                    if topic:
+                        self._cell(number, name, cell, lambda: driver.tail(topic, self.load, readers))
         with self._topic(driver, number, name) as topic:
             if topic:
                 self._cell(number, name, "latency", lambda: driver.produce(topic, paced))

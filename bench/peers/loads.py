@@ -84,9 +84,9 @@ class KafkaDriver:
     def consume(self, topic: str) -> dict:
         return last_line(self._run("bench", "consume", "--topic", topic, *self.way, *self.measured))
 
-    def tail(self, topic: str, load: Load) -> dict:
-        """The same load, and one consumer that reads it as it comes."""
-        said = self._run("bench", "mixed", "--topic", topic, "--consumers", 1, *produce_flags(load), *self.way,
+    def tail(self, topic: str, load: Load, readers: int = 1) -> dict:
+        """The same load, and consumers that each read all of it as it comes: what they read together."""
+        said = self._run("bench", "mixed", "--topic", topic, "--fan-out", readers, *produce_flags(load), *self.way,
                          *self.measured, seconds=load.warm_up + load.seconds + PATIENCE_S)
         return last_line(said)["consumed"]
 

@@ -54,6 +54,7 @@ COLUMNS = [
     Column("second MB/s", "consume second", lambda it: it["bytes_per_second"] / 1e6),
     Column("third MB/s", "consume third", lambda it: it["bytes_per_second"] / 1e6),
     Column("tail MB/s", "tail", lambda it: it["bytes_per_second"] / 1e6),
+    Column("four tails MB/s", "tail of four", lambda it: it["bytes_per_second"] / 1e6),
     Column("p50 ms", "latency", lambda it: it["p50_us"] / 1e3, 2),
     Column("p99 ms", "latency", lambda it: it["p99_us"] / 1e3, 2),
     Column("p99.9 ms", "latency", lambda it: it["p999_us"] / 1e3, 2),

@@ -327,6 +327,14 @@ class Turns(unittest.TestCase):
             sent = [call.args[1] for call in self.drivers[name].produce.call_args_list]
             self.assertEqual([load.warm_up + load.seconds for load in sent], expected, name)
 
+    def test_one_reader_at_the_tail_and_four_have_a_column_each(self):
+        driver = self.drivers["highwater tcp"]
+        driver.__class__ = loads.KafkaDriver
+        driver.tail.side_effect = lambda topic, load, readers: report(10 * readers)
+        results = self.compare("highwater tcp").results
+        tails = {it.title: results.spread("highwater tcp", it).median for it in COLUMNS if "tail" in it.title}
+        self.assertEqual(tails, {"tail MB/s": 10, "four tails MB/s": 40})
+
     def test_who_cannot_be_had_is_said_and_the_others_are_measured(self):
         results = self.compare("highwater tcp", "kafka", "kafka synced").results
         self.assertEqual(results.absent, {"kafka": "no mvn here", "kafka synced": "no mvn here"})

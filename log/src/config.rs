@@ -61,6 +61,10 @@ pub struct StoreConfig {
     /// How much may be [read in turn](crate::Store::read_in_turn) in a second however long writes queue,
     /// in bytes, beside four times what is written.
     pub replay_bytes_per_second: u64,
+    /// How many bytes are read ahead of all who [read in turn](crate::Store::read_in_turn), together; 0: none. Each
+    /// counts for three times what it asks for, and 192 KiB at least, though it may hold three entries of any size.
+    /// Nothing is read ahead while half of the pool's budget is in use.
+    pub read_ahead_bytes: usize,
     /// Mappings and open files kept at most for reads, each. A mapping of 16 MiB or more holds a descriptor, too.
     pub open_files_max: usize,
     /// How many groups have the files open that they write, as a rule one or two each. More take turns.
@@ -100,6 +104,7 @@ impl Default for StoreConfig {
             large_bytes_at_once: 10 << 20,
             map_sealed: false,
             replay_bytes_per_second: 128 << 20,
+            read_ahead_bytes: 48 << 20,
             open_files_max: 4_096,
             open_groups_max: const { NonZeroUsize::new(24_576).unwrap() },
             idle_push: Duration::from_millis(50),

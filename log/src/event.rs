@@ -165,6 +165,8 @@ pub struct Counters {
     pub direct_bytes: u64,
     /// Reads of files that had to take turns, since writes were queueing.
     pub spaced_reads: u64,
+    /// Reads of files that were begun before anybody had asked for them.
+    pub reads_ahead: u64,
     /// How often the last block of a file was read back, for the first write of a group that was idle among many.
     pub last_block_reads: u64,
     /// Files that were opened again to be written: see [`open_groups_max`](crate::StoreConfig::open_groups_max).

@@ -51,7 +51,7 @@ use descriptors::Permits;
 use expiry::Expiring;
 use pace::Spaced;
 use readers::Readers;
-use reading::ReadJob;
+use reading::{ReadJob, Streams};
 use repair::RepairJob;
 use room::Room;
 use scrub::Scrub;
@@ -113,6 +113,7 @@ pub struct Store<S> {
     jobs: BTreeMap<u64, ReadJob>,
     next_job: u64,
     spaced: Spaced<ReadJob>,
+    streams: Streams,
     /// Which files are being read: they are closed when the last read of them has ended.
     readers: Readers,
     bookmarks: Bookmarks,
@@ -448,6 +449,7 @@ impl<S: Storage> Store<S> {
         self.try_again();
         self.push_idle_positions();
         self.expire_unused();
+        self.streams.end_unwanted(self.now, self.pool.budget());
         if self.tail.may_have_to_yield() {
             self.trim_tail();
         }
@@ -512,9 +514,9 @@ impl<S: Storage> Store<S> {
         let (repair, read) = (self.repair_deadline(), self.read_deadline());
         let (scrub, unlink) = (self.scrub_deadline(), self.unlinks.deadline());
         let (expiry, room) = (self.expiring.deadline(), self.room_deadline());
-        let cache = self.tail.next_look(self.now);
+        let (cache, stream) = (self.tail.next_look(self.now), self.streams.deadline());
         let due = [
-            idle, waiting, refused, repair, read, scrub, unlink, expiry, room, cache,
+            idle, waiting, refused, repair, read, scrub, unlink, expiry, room, cache, stream,
         ];
         due.into_iter().flatten().min()
     }

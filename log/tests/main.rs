@@ -4,6 +4,7 @@
 
 mod common;
 
+mod ahead;
 mod closing;
 mod commons;
 mod corruption;

@@ -550,7 +550,11 @@ fn who_reads_on_by_index_does_not_go_back_to_the_last_point() {
 
 #[test]
 fn a_fetch_goes_on_where_a_search_or_a_fetch_has_stopped() {
-    let mut node = on_disk(600, 10_000, config());
+    let from_the_disk = StoreConfig {
+        read_ahead_bytes: 0,
+        ..config()
+    };
+    let mut node = on_disk(600, 10_000, from_the_disk);
     for index in 500..504 {
         let time = i64::try_from(index).unwrap() * 1_000;
         node.store

@@ -139,6 +139,8 @@ node_counters! {
     counter direct_bytes;
     /// Consumers' reads of files that had to take turns, since writes were queueing.
     counter spaced_reads;
+    /// Reads of files that were begun before a consumer had asked for them.
+    counter reads_ahead;
     /// How often the last block of a log file was read back, for the first write of a group that was idle among many.
     counter last_block_reads;
     /// Log files opened again to be written. Where that goes on, the process should be allowed more open files.
@@ -361,6 +363,7 @@ impl NodeCounters {
         self.mapped_bytes += log.mapped_bytes;
         self.direct_bytes += log.direct_bytes;
         self.spaced_reads += log.spaced_reads;
+        self.reads_ahead += log.reads_ahead;
         self.files_begun += log.files_begun;
         self.last_block_reads += log.last_block_reads;
         self.files_reopened += log.files_reopened;

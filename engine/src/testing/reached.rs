@@ -146,6 +146,7 @@ pub const REACHABLE: &[&str] = &[
     "a power cut hits a leader",
     "a quorum is down",
     "a read gives way to writes",
+    "a file is read ahead",
     "a read is served from a mapping",
     "a read is served from memory",
     "a read is served from the disk",

@@ -11,6 +11,7 @@ use super::descriptors::Permits;
 use super::expiry::Expiring;
 use super::pace::Spaced;
 use super::readers::Readers;
+use super::reading::Streams;
 use super::scrub::Scrub;
 use super::tail::Tail;
 use super::unlinks::Unlinks;
@@ -137,6 +138,7 @@ impl<S: Storage> Store<S> {
             jobs: BTreeMap::new(),
             next_job: 0,
             spaced: Spaced::new(),
+            streams: Streams::default(),
             readers: Readers::default(),
             bookmarks: Bookmarks::default(),
             seals: BTreeMap::new(),

@@ -3,6 +3,7 @@
 //!
 //! Whatever comes from a disk is verified, header and body, before anyone sees it.
 
+mod ahead;
 mod walk;
 
 use std::sync::Arc;
@@ -23,6 +24,8 @@ use crate::group::segment::{Segment, SegmentState};
 use crate::ids::{GroupId, LogIndex, Sequence, Ticket};
 use crate::paths;
 use crate::storage::{FileId, LARGE_FILE_BYTES, Mapping, Op, Output, Storage, StorageError};
+use ahead::StreamId;
+pub(super) use ahead::Streams;
 use walk::{Walk, Walked, Wanted};
 
 /// The least that is read from a disk at a time, in bytes, unless frames are known to end sooner.
@@ -38,7 +41,7 @@ pub(super) const WRITES_GO_ON: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct ReadJob {
     group: GroupId,
-    ticket: Ticket,
+    asker: Asker,
     goal: Goal,
     begin: Begin,
     /// The file it reads.
@@ -54,6 +57,8 @@ pub(super) struct ReadJob {
     position: u64,
     /// Whether only a [bookmark](super::bookmarks) says so.
     is_guess: bool,
+    /// Whether it goes on where another read has ended.
+    is_sequel: bool,
     /// Where a header was passed that does not hold.
     bad_at: Option<u64>,
     /// How much to read from there.
@@ -61,6 +66,13 @@ pub(super) struct ReadJob {
     /// The open file it reads from, which stays open until the read has ended.
     file: Option<FileId>,
     source: SourceState,
+}
+
+/// Who gets what is read.
+#[derive(Debug, Clone, Copy)]
+enum Asker {
+    Owner(Ticket),
+    Stream(StreamId),
 }
 
 /// When a read of a file begins.
@@ -121,7 +133,8 @@ impl<S: Storage> Store<S> {
     /// As [`read`](Store::read), from the entry that holds an offset, and for those whom no write waits for.
     /// While writes queue, what lies in files comes in smaller pieces and later, down to
     /// [`replay_bytes_per_second`](crate::StoreConfig::replay_bytes_per_second): time has to pass, as
-    /// [`next_deadline`](Store::next_deadline) says.
+    /// [`next_deadline`](Store::next_deadline) says. Of one who goes on where it has stopped, files are
+    /// [read ahead](crate::StoreConfig::read_ahead_bytes).
     ///
     /// # Errors
     ///
@@ -133,18 +146,27 @@ impl<S: Storage> Store<S> {
         max_bytes: usize,
         ticket: Ticket,
     ) -> Result<Read, ReadError> {
-        let wanted = Wanted {
+        let wanted = self.wanted_at(group, offset, max_bytes)?;
+        self.read_entries(group, wanted, ticket, Begin::InTurn)
+    }
+
+    fn wanted_at(
+        &self,
+        group: GroupId,
+        offset: Offset,
+        max_bytes: usize,
+    ) -> Result<Wanted, ReadError> {
+        Ok(Wanted {
             from: self.index_of_offset(group, offset)?,
             offset: Some(offset),
             max_bytes,
-        };
-        self.read_entries(group, wanted, ticket, Begin::InTurn)
+        })
     }
 
     fn read_entries(
         &mut self,
         group: GroupId,
-        mut wanted: Wanted,
+        wanted: Wanted,
         ticket: Ticket,
         begin: Begin,
     ) -> Result<Read, ReadError> {
@@ -153,46 +175,72 @@ impl<S: Storage> Store<S> {
         }
         let state = self.groups.get_mut(&group).filter(|it| !it.dropping);
         let state = state.ok_or(ReadError::UnknownGroup(group))?;
-        let from = wanted.from;
         check_range(state, wanted)?;
         state.read_at = Some(self.now);
         state.has_consumer |= matches!(begin, Begin::InTurn);
         self.expiring.watch(state, self.now);
-        if let Some(entries) = state.cache.read(from, wanted.max_bytes) {
+        if let Some(entries) = state.cache.read(wanted.from, wanted.max_bytes) {
             let bytes: usize = entries.iter().map(|entry| entry.body.len()).sum();
             self.counters.cache_hits += 1;
             self.counters.cache_bytes += u64_of(bytes);
             return Ok(Read::Ready(entries));
         }
-        let state = &self.groups[&group];
+        let job = self.job_for(group, wanted, Asker::Owner(ticket), begin)?;
+        self.counters.cache_misses += 1;
+        let Some(read) = self.ask_stream(&job, wanted, ticket) else {
+            self.begin_read(job);
+            return Ok(Read::Pending);
+        };
+        let segment = self.segment_of_job(&job);
+        job.note_in(segment.expect("the read was to begin in this file"));
+        Ok(read)
+    }
+
+    /// The read of the file that has what is wanted.
+    fn job_for(
+        &self,
+        group: GroupId,
+        mut wanted: Wanted,
+        asker: Asker,
+        begin: Begin,
+    ) -> Result<ReadJob, ReadError> {
+        let (state, from) = (&self.groups[&group], wanted.from);
+        check_range(state, wanted)?;
         let Some(segment) = state.segment_of(from) else {
             return Err(ReadError::Damaged {
                 index: from,
                 reason: "no file holds it".to_owned(),
             });
         };
-        let waits = matches!(begin, Begin::InTurn) && !self.read_spacing().is_zero();
-        if waits {
+        if self.has_to_wait(begin) {
             wanted.max_bytes = wanted.max_bytes.min(PIECE_BYTES);
         }
         let goal = Goal::Entries(wanted);
         let position = segment.points.for_index(from).map(|point| point.position);
-        let mut job = new_job(state, segment, ticket, goal, begin, position);
-        if let Some(position) = self.bookmarks.get((group, segment.sequence, wanted.name()))
+        let mut job = new_job(state, segment, asker, goal, begin, position);
+        let bookmark = self.bookmarks.get((group, segment.sequence, wanted.name()));
+        job.is_sequel = bookmark.is_some();
+        if let Some(position) = bookmark
             && (job.point + 1..segment.written_end).contains(&position)
         {
             (job.position, job.is_guess) = (position, true);
             job.len = first_len(segment, position, wanted);
         }
-        self.counters.cache_misses += 1;
-        if waits {
+        Ok(job)
+    }
+
+    fn begin_read(&mut self, job: ReadJob) {
+        if self.has_to_wait(job.begin) {
             self.counters.spaced_reads += 1;
             let bytes = job.len;
             self.spaced.push(job, bytes);
         } else {
             self.start_read(job);
         }
-        Ok(Read::Pending)
+    }
+
+    fn has_to_wait(&self, begin: Begin) -> bool {
+        matches!(begin, Begin::InTurn) && !self.read_spacing().is_zero()
     }
 
     fn read_spacing(&self) -> Duration {
@@ -253,7 +301,14 @@ impl<S: Storage> Store<S> {
         // The index lacks a first entry that was a hole at a start.
         let position = point.map(|it| it.position).or(segment.first_entry_at());
         let goal = Goal::Timestamp(timestamp);
-        let job = new_job(state, segment, ticket, goal, Begin::AtOnce, position);
+        let job = new_job(
+            state,
+            segment,
+            Asker::Owner(ticket),
+            goal,
+            Begin::AtOnce,
+            position,
+        );
         self.start_read(job);
     }
 
@@ -278,10 +333,7 @@ impl<S: Storage> Store<S> {
         segment.reads.last_read = clock;
         let mapped =
             map_sealed && segment.state == SegmentState::Sealed && !job.passes_through(segment);
-        // That a follower has needed a file once does not say that anybody will again.
-        if matches!(job.begin, Begin::InTurn) {
-            segment.reads.furthest_read = segment.reads.furthest_read.max(job.point);
-        }
+        job.note_in(segment);
         let (mapping, file) = (segment.reads.mapping.clone(), segment.file);
         // Whoever seals it later writes by the same id.
         let write = !segment.protected;
@@ -553,21 +605,21 @@ impl<S: Storage> Store<S> {
 
     fn finish_read(&mut self, job: &ReadJob, found: Result<Found, ReadError>) {
         self.let_go(job);
-        let (group, ticket) = (job.group, job.ticket);
+        let (group, ticket) = match job.asker {
+            Asker::Owner(ticket) => (job.group, ticket),
+            Asker::Stream(id) => return self.stream_has_read(id, found.map(Found::into_entries)),
+        };
         let event = match (job.goal, found) {
-            (Goal::Entries(_), Ok(Found::Entries(entries))) => Event::ReadDone {
-                group,
-                ticket,
-                result: Ok(entries),
-            },
-            (Goal::Entries(_), Ok(Found::Timestamp(_))) => {
-                unreachable!("entries were read, not searched")
+            (Goal::Entries(next), found) => {
+                if let Some(offset) = next.offset.filter(|_| job.is_sequel && found.is_ok()) {
+                    self.begin_stream(job, offset, next.max_bytes);
+                }
+                Event::ReadDone {
+                    group,
+                    ticket,
+                    result: found.map(Found::into_entries),
+                }
             }
-            (Goal::Entries(_), Err(error)) => Event::ReadDone {
-                group,
-                ticket,
-                result: Err(error),
-            },
             (Goal::Timestamp(timestamp), Ok(Found::Timestamp(None))) => {
                 // Not in this file, though its largest timestamp promised it: what had it was cut,
                 // or is no batch. Later files may have one.
@@ -698,7 +750,7 @@ fn is_way_past_hole(state: &Group, point: LogIndex) -> bool {
 fn new_job(
     state: &Group,
     segment: &Segment,
-    ticket: Ticket,
+    asker: Asker,
     goal: Goal,
     begin: Begin,
     position: Option<u64>,
@@ -710,7 +762,7 @@ fn new_job(
     };
     ReadJob {
         group: state.id,
-        ticket,
+        asker,
         goal,
         begin,
         sequence: segment.sequence,
@@ -720,6 +772,7 @@ fn new_job(
         point: position,
         position,
         is_guess: false,
+        is_sequel: false,
         bad_at: None,
         len,
         file: None,
@@ -761,6 +814,14 @@ impl ReadJob {
             && (self.point > segment.reads.furthest_read || is_repeated)
     }
 
+    /// Notes how far consumers have come. That a follower has needed a file once does not say that anybody will
+    /// again, and nobody may want what is read ahead.
+    fn note_in(&self, segment: &mut Segment) {
+        if let (Begin::InTurn, Asker::Owner(_)) = (self.begin, self.asker) {
+            segment.reads.furthest_read = segment.reads.furthest_read.max(self.point);
+        }
+    }
+
     fn alarm(&self, offset: u64, damage: Damage) -> Alarm {
         Alarm {
             group: Some(self.group),
@@ -796,6 +857,15 @@ enum Parsed {
 enum Found {
     Entries(Vec<Entry>),
     Timestamp(Option<TimestampOffset>),
+}
+
+impl Found {
+    fn into_entries(self) -> Vec<Entry> {
+        match self {
+            Found::Entries(entries) => entries,
+            Found::Timestamp(_) => unreachable!("entries were read, not searched"),
+        }
+    }
 }
 
 fn read_error(job: &ReadJob, error: StorageError) -> ReadError {

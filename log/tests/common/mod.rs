@@ -332,7 +332,7 @@ impl<S: Storage> Node<S> {
         Ok(found.map(|it| it.index.0))
     }
 
-    fn finish(&mut self, read: Read, ticket: Ticket) -> Result<Vec<Entry>, ReadError> {
+    pub(crate) fn finish(&mut self, read: Read, ticket: Ticket) -> Result<Vec<Entry>, ReadError> {
         match read {
             Read::Ready(entries) => Ok(entries),
             Read::Pending => {

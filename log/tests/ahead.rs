@@ -1,0 +1,267 @@
+//! Reading ahead of consumers: they get what they would get without it, and it holds nothing for long.
+
+use std::time::Duration;
+
+use crate::common::damage::{What, parts};
+use crate::common::{GROUP, HALF_BYTES, Node, check_body, config, format, open_store_with};
+use highwater_log::storage::{MemoryDisk, MemoryStorage};
+use highwater_log::{
+    Directory, Entry, EntryKind, Event, Expected, GroupConfig, Read, ReadError, StoreConfig, Term,
+    Ticket,
+};
+use highwater_record::{Budget, BufferPool, Offset};
+
+/// Of each entry: so many that a read for one finds no other.
+const BYTES: usize = 100_000;
+
+const MEMORY: usize = 64 << 20;
+
+/// A log of a few files, with nothing in the tail cache.
+struct Scene {
+    node: Node,
+    disk: MemoryDisk,
+    budget: Budget,
+}
+
+impl Scene {
+    fn empty(config: StoreConfig) -> Scene {
+        let (disk, budget) = (MemoryDisk::new(), Budget::new(MEMORY));
+        format(&disk);
+        let mut storage = MemoryStorage::new(&disk);
+        let directory = Directory::open(&mut storage, &Expected::default(), 1, HALF_BYTES).unwrap();
+        let pool = BufferPool::new(budget.clone(), 4096);
+        let config = StoreConfig {
+            tail_cache_bytes: 0,
+            ..config
+        };
+        let (mut node, _) = open_store_with(storage, pool, config, &directory, &[]).unwrap();
+        let files = GroupConfig {
+            segment_bytes: 1 << 20,
+            ..GroupConfig::default()
+        };
+        node.create_with(GROUP, files);
+        Scene { node, disk, budget }
+    }
+
+    fn with(config: StoreConfig) -> Scene {
+        let mut scene = Scene::empty(config);
+        scene.append(40, 1);
+        scene
+    }
+
+    fn new() -> Scene {
+        Scene::with(config())
+    }
+
+    fn append(&mut self, count: usize, term: u32) {
+        for _ in 0..count {
+            self.node.append_sized(GROUP, term, BYTES);
+            self.node.settle();
+        }
+    }
+
+    fn ask(&mut self, index: u64, ticket: u64) -> Read {
+        let (offset, ticket) = (Offset((index - 1) * 10), Ticket(ticket));
+        let read = self.node.store.read_in_turn(GROUP, offset, 1, ticket);
+        read.unwrap()
+    }
+
+    /// Consumes an entry, and says whether that was without a wait for the disk.
+    fn is_at_hand(&mut self, index: u64) -> bool {
+        let read = self.ask(index, index);
+        let is_at_hand = matches!(read, Read::Ready(_));
+        let entry = &self.node.finish(read, Ticket(index)).unwrap()[0];
+        assert_eq!(entry.id.index.0, index);
+        check_body(entry);
+        self.node.settle();
+        is_at_hand
+    }
+
+    /// Has entries read from `index` on that nobody has asked for.
+    fn read_up_to(&mut self, index: u64) {
+        self.is_at_hand(index - 2);
+        self.is_at_hand(index - 1);
+    }
+
+    /// Has the read of an entry begun, and not ended.
+    fn begin_to_read(&mut self, index: u64) {
+        self.is_at_hand(index - 2);
+        assert!(matches!(self.ask(index - 1, 0), Read::Pending));
+        let is_done = |event: &Event| matches!(event, Event::ReadDone { .. });
+        while !self.node.events.iter().any(is_done) {
+            self.node.turn();
+            self.node.store.wait();
+        }
+    }
+
+    /// In entries.
+    fn read_from_disk(&self) -> u64 {
+        self.node.store.counters().direct_bytes / BYTES as u64
+    }
+
+    fn spoil(&mut self, index: u64) {
+        self.node.idle();
+        let is_it = |what| matches!(what, What::Body { index: of, .. } if of == index);
+        let part = parts(&self.disk).into_iter().find(|it| is_it(it.what));
+        let part = part.unwrap();
+        self.disk
+            .flip_bit(&part.path, part.bytes.start * 8)
+            .unwrap();
+    }
+}
+
+#[test]
+fn who_reads_on_waits_twice_and_has_each_entry_read_once() {
+    let mut scene = Scene::new();
+    let waited: Vec<u64> = (1..=40).filter(|&it| !scene.is_at_hand(it)).collect();
+    assert_eq!(waited, [1, 2]);
+    assert_eq!(scene.read_from_disk(), 40);
+}
+
+#[test]
+fn nothing_is_read_ahead_of_who_jumps_or_reads_by_index() {
+    let mut scene = Scene::new();
+    for index in [30, 3, 17, 15] {
+        scene.is_at_hand(index);
+    }
+    scene.node.read_all(GROUP);
+    assert_eq!(scene.node.store.counters().reads_ahead, 0);
+}
+
+#[test]
+fn what_an_answer_had_no_room_for_is_still_at_hand() {
+    let mut scene = Scene::new();
+    scene.read_up_to(3);
+    assert_eq!([3, 4, 4, 5].map(|it| scene.is_at_hand(it)), [true; 4]);
+}
+
+#[test]
+fn who_asks_for_what_is_being_read_has_it_read_once_and_so_has_the_next_one() {
+    let mut scene = Scene::new();
+    scene.begin_to_read(39);
+    for (ticket, read) in [1, 2].map(|ticket| (Ticket(ticket), scene.ask(39, ticket))) {
+        assert!(matches!(read, Read::Pending));
+        assert_eq!(scene.node.finish(read, ticket).unwrap()[0].id.index.0, 39);
+    }
+    assert_eq!(
+        scene.read_from_disk(),
+        5,
+        "37 to 40, and one for the second"
+    );
+}
+
+#[test]
+fn what_was_cut_is_not_given() {
+    for read_ahead in [Scene::read_up_to, Scene::begin_to_read] {
+        let mut scene = Scene::new();
+        read_ahead(&mut scene, 12);
+        scene.node.promise(GROUP, 2);
+        scene.node.cut(GROUP, 12);
+        scene.append(3, 2);
+        assert_eq!(scene.node.consume(GROUP, 12).id.term, Term(2));
+    }
+}
+
+#[test]
+fn who_waits_for_a_read_ahead_is_told_of_a_cut() {
+    let mut scene = Scene::new();
+    scene.begin_to_read(12);
+    let read = scene.ask(12, 1);
+    scene.node.cut(GROUP, 12);
+    let found = scene.node.finish(read, Ticket(1));
+    assert!(matches!(found, Err(ReadError::Cut)), "{found:?}");
+}
+
+#[test]
+fn damage_ahead_is_told_to_who_gets_there_and_not_before() {
+    let mut scene = Scene::new();
+    scene.spoil(5);
+    for index in 1..5 {
+        scene.is_at_hand(index);
+    }
+    let found = scene.node.fetch(GROUP, Offset(40), 1);
+    assert!(matches!(found, Err(ReadError::Quarantined { .. })));
+    assert_eq!(scene.node.alarms().len(), 1);
+    scene.is_at_hand(6);
+}
+
+#[test]
+fn what_nobody_comes_for_is_let_go() {
+    let mut scene = Scene::new();
+    scene.node.idle();
+    scene.read_up_to(3);
+    scene.node.now = scene.node.store.next_deadline().unwrap();
+    assert!(scene.node.now < Duration::from_secs(10));
+    scene.node.settle();
+    assert!(!scene.is_at_hand(3));
+}
+
+#[test]
+fn memory_that_is_short_is_left_to_others() {
+    let mut scene = Scene::new();
+    scene.read_up_to(3);
+    let others = scene.budget.charge(MEMORY / 8 * 5).unwrap();
+    scene.node.settle();
+    let before = scene.read_from_disk();
+    assert_eq!([3, 4, 5].map(|it| scene.is_at_hand(it)), [false; 3]);
+    assert_eq!(scene.read_from_disk() - before, 3);
+    drop(others);
+    assert_eq!([6, 7].map(|it| scene.is_at_hand(it)), [false, true]);
+}
+
+#[test]
+fn no_more_is_read_ahead_than_there_may_be() {
+    let mut scene = Scene::with(StoreConfig {
+        read_ahead_bytes: 2 * 3 * (64 << 10),
+        ..config()
+    });
+    let readers = [3, 13, 23];
+    for index in readers {
+        scene.read_up_to(index);
+    }
+    assert_eq!(readers.map(|it| scene.is_at_hand(it)), [true, true, false]);
+}
+
+/// Entries of all sizes, some of them without offsets.
+fn motley(rng: &mut fastrand::Rng) -> (Scene, Vec<Entry>) {
+    let mut scene = Scene::empty(StoreConfig {
+        map_sealed: rng.bool(),
+        ..config()
+    });
+    for _ in 0..200 {
+        let bytes = rng.usize(..150_000) >> rng.u32(..12);
+        let mut entry = scene.node.next_entry(GROUP, 1, bytes);
+        if rng.u8(..4) == 0 {
+            (entry.kind, entry.offset_span) = (EntryKind::Control, 0);
+        }
+        let write = scene.node.write_id();
+        scene.node.store.append(GROUP, write, &[entry]).unwrap();
+        scene.node.settle();
+    }
+    scene.node.commit_and_seal(GROUP);
+    let all = scene.node.read_all(GROUP);
+    (scene, all)
+}
+
+#[test]
+fn consumers_that_meet_and_go_back_get_what_they_ask_for() {
+    for seed in 0..10 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let (mut scene, all) = motley(&mut rng);
+        let end = all.last().unwrap().end_offset();
+        let mut consumers = [Offset::ZERO; 3];
+        for _ in 0..300 {
+            let (offset, max_bytes) = (&mut consumers[rng.usize(..3)], rng.usize(..300_000));
+            let entries = scene.node.fetch(GROUP, *offset, max_bytes).unwrap();
+            let expected = all.iter().skip_while(|it| it.end_offset() <= *offset);
+            let is_right = entries.iter().zip(expected).all(|(a, b)| a.id == b.id);
+            assert!(is_right, "seed {seed}");
+            let bytes: usize = entries.iter().map(|it| it.body.len()).sum();
+            assert!(entries.len() == 1 || bytes <= max_bytes, "seed {seed}");
+            let back = if rng.bool() { 0 } else { rng.u64(..25) };
+            let next = entries.last().unwrap().end_offset().0.saturating_sub(back);
+            *offset = Offset(next % end.0);
+        }
+        assert!(scene.node.store.counters().reads_ahead > 0, "seed {seed}");
+    }
+}

@@ -67,7 +67,9 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
         parser.error("two builds or more, each by another name")
     if min(options.runs, options.seconds, options.partitions, options.record_bytes) <= 0 or options.warm_up < 0:
         parser.error("runs, seconds, partitions and record bytes are above 0")
-    need = len(options.builds) * NODES * RECYCLE_BYTES + WRITTEN_MAX * (options.seconds + options.warm_up)
+    # Who has its turn writes into what it has kept.
+    kept = NODES * RECYCLE_BYTES
+    need = (len(options.builds) - 1) * kept + max(kept, WRITTEN_MAX * (options.seconds + options.warm_up))
     if shutil.disk_usage(options.dir).free < need:
         parser.error(f"{options.dir} has less than {need / 1e9:.0f} GB free, which may be written")
     return options

@@ -28,8 +28,10 @@ from processes import said_in_a_line
 from report import medians
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-# No peer writes more than this here, in bytes a second of all replicas.
-WRITTEN_MAX = 2_000_000_000
+# In bytes a second of all replicas: the most that anybody is taken to write to the disk, and into the page cache.
+# Highwater, which writes past that, has had 3.4 GB/s, and Kafka 1.2.
+WRITTEN_MAX = 4_000_000_000
+CACHED_MAX = 2_000_000_000
 CONGESTION_CONTROL = pathlib.Path("/proc/sys/net/ipv4/tcp_congestion_control")
 
 
@@ -65,9 +67,9 @@ def parse() -> argparse.Namespace:
     return options
 
 
-def written_max(options: argparse.Namespace) -> int:
-    """What the longest measurement may write, in bytes."""
-    return int(WRITTEN_MAX * (options.seconds + options.warm_up))
+def in_a_measurement(options: argparse.Namespace, bytes_per_second: int) -> int:
+    """What the longest one comes to at this rate, in bytes."""
+    return int(bytes_per_second * (options.seconds + options.warm_up))
 
 
 def check(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
@@ -76,7 +78,7 @@ def check(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     above_zero = [options.runs, options.seconds, options.rate, options.record_bytes, options.partitions, options.producers]
     if min(above_zero) <= 0 or min(options.warm_up, options.linger_ms, options.kafka_linger_ms) < 0:
         parser.error("runs, seconds, rate, sizes and counts are above 0")
-    need = written_max(options) * (max(FILLING_RUNS) if options.files == "steady" else 1)
+    need = in_a_measurement(options, WRITTEN_MAX) * (max(FILLING_RUNS) if options.files == "steady" else 1)
     if shutil.disk_usage(options.dir).free < need:
         parser.error(f"{options.dir} has less than {need / 1e9:.0f} GB free, which the longest run may write")
 
@@ -92,7 +94,7 @@ def main() -> None:
     print(f"TCP's congestion control is {CONGESTION_CONTROL.read_text().strip()} where Kafka and NATS send, "
           "reno where Highwater and its client do", flush=True)
     comparison = Comparison(options)
-    with said_in_a_line(), kept_touched(written_max(options)):
+    with said_in_a_line(), kept_touched(in_a_measurement(options, CACHED_MAX)):
         comparison.measure()
     comparison.print()
     if options.json:

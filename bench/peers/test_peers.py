@@ -26,6 +26,7 @@ import peers
 import processes
 import scale
 import sparse
+import thousand
 from comparison import Comparison
 from processes import Failed, Servers, Unavailable
 from report import COLUMNS, Results, Spread, medians, processor_table, ratio_table, table
@@ -95,6 +96,13 @@ class Sparse(unittest.TestCase):
         figures = {"a": [[4, 100, 20, 0], [8, 200, 10, 0], [8, 900, 10, 0]],
                    "b": [[4, 50, 2, 0], [8, 800, 1, 3], [8, 450, 1, 0]]}
         self.assertRegex(sparse.table(500, figures)[-1], r"^b / a +1\.00 \S+ +0\.50 \S+ +0\.10 \S+ +-$")
+
+
+class Thousand(unittest.TestCase):
+    def test_the_ratio_is_of_each_turn_and_not_of_the_medians(self):
+        rates = {thousand.FEW: (100, 200, 800), thousand.MANY: (90, 40, 400)}
+        reports = {(16_384, "a", partitions): [report(mb) for mb in turns] for partitions, turns in rates.items()}
+        self.assertRegex(thousand.table(reports)[1], r"^batches of 16,384, a +200 .* 90 .* 0\.50 \[0\.20-0\.90\]$")
 
 
 class Builds(unittest.TestCase):

@@ -208,7 +208,7 @@ impl<S: Storage> Store<S> {
     }
 }
 
-/// What a read of its own would give of these: the entry that holds an offset, and more up to `max_bytes` of bodies.
+/// Of one read's entries, the one that holds an offset, and more up to `max_bytes` of bodies or to their end.
 fn answer(entries: &[Entry], offset: Offset, max_bytes: usize) -> Vec<Entry> {
     let entries = &entries[entries.partition_point(|it| it.end_offset() <= offset)..];
     let mut bytes = 0;

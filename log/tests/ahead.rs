@@ -129,6 +129,44 @@ fn nothing_is_read_ahead_of_who_jumps_or_reads_by_index() {
 }
 
 #[test]
+fn nothing_is_read_ahead_of_who_takes_two_reads_for_one_fetch() {
+    let mut scene = Scene::new();
+    for (offset, max_bytes) in [(100, 3 * BYTES / 2), (110, BYTES / 2)] {
+        scene.node.fetch(GROUP, Offset(offset), max_bytes).unwrap();
+    }
+    assert_eq!(scene.node.store.counters().reads_ahead, 0);
+}
+
+#[test]
+fn nothing_is_read_ahead_of_who_has_searched_for_a_time() {
+    let mut scene = Scene::new();
+    let found = scene.node.search(GROUP, 0).unwrap().unwrap();
+    scene.is_at_hand(found);
+    assert_eq!(scene.node.store.counters().reads_ahead, 0);
+}
+
+#[test]
+fn nothing_is_read_ahead_of_who_is_slow_until_it_speeds_up() {
+    let mut scene = Scene::new();
+    for index in 1..=5 {
+        scene.node.now += Duration::from_secs(6);
+        scene.node.settle();
+        scene.is_at_hand(index);
+    }
+    assert_eq!(scene.read_from_disk(), 5);
+    assert_eq!([6, 7].map(|it| scene.is_at_hand(it)), [false, true]);
+}
+
+#[test]
+fn one_read_is_made_ahead_at_first_and_two_once_that_was_wanted() {
+    let mut scene = Scene::new();
+    scene.read_up_to(3);
+    assert_eq!(scene.read_from_disk(), 3);
+    scene.is_at_hand(3);
+    assert_eq!(scene.read_from_disk(), 5);
+}
+
+#[test]
 fn what_an_answer_had_no_room_for_is_still_at_hand() {
     let mut scene = Scene::new();
     scene.read_up_to(3);
@@ -147,6 +185,16 @@ fn who_asks_for_what_is_being_read_has_it_read_once_and_so_has_the_next_one() {
         scene.read_from_disk(),
         5,
         "37 to 40, and one for the second"
+    );
+}
+
+#[test]
+fn who_is_a_little_further_takes_nothing_from_who_is_read_ahead_of() {
+    let mut scene = Scene::new();
+    scene.read_up_to(3);
+    assert_eq!(
+        [3, 5, 4, 5].map(|it| scene.is_at_hand(it)),
+        [true, false, true, true]
     );
 }
 

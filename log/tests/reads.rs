@@ -468,6 +468,21 @@ fn consumers_give_way_to_writes_that_queue_and_followers_do_not() {
     check_read(&mut node, 102);
 }
 
+#[test]
+fn a_further_piece_of_one_fetch_has_nothing_read_ahead() {
+    let mut node = behind_a_slow_write(config());
+    let rest = node
+        .store
+        .read_in_turn(GROUP, Offset(10), 3 * MIB, Ticket(103));
+    assert!(matches!(rest, Ok(Read::Pending)));
+    while let Some(due) = node.store.read_deadline() {
+        node.now = due;
+        node.settle();
+    }
+    assert_eq!(take_read(&mut node, 103).unwrap().len(), 1, "a piece");
+    assert_eq!(node.store.counters().reads_ahead, 0);
+}
+
 /// After how many ticks a consumer's read is done, if what `begin` asks of the disk takes so many.
 fn ticks_until_read(begin: fn(&mut Node<Slow>), takes: u32) -> u32 {
     const TICK: Duration = Duration::from_micros(100);

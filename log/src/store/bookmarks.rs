@@ -6,6 +6,8 @@
 //! A bookmark is a guess: a repair may move frames. It is believed if the frame that is found there says the same,
 //! so nobody has to take one out.
 
+use std::time::Duration;
+
 use highwater_record::Offset;
 use rustc_hash::FxHashMap;
 
@@ -24,23 +26,37 @@ pub(super) enum Name {
 /// An entry in a file.
 type Place = (GroupId, Sequence, Name);
 
-/// Positions of frames.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Bookmark {
+    /// Of the entry's frame.
+    pub(super) position: u64,
+    /// Nothing if a search has ended there.
+    pub(super) left_by: Option<LastRead>,
+}
+
+/// A read that has ended at a bookmark.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LastRead {
+    pub(super) ended_at: Duration,
+    pub(super) asked_bytes: usize,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Bookmarks {
-    young: FxHashMap<Place, u64>,
-    old: FxHashMap<Place, u64>,
+    young: FxHashMap<Place, Bookmark>,
+    old: FxHashMap<Place, Bookmark>,
 }
 
 impl Bookmarks {
-    pub(super) fn set(&mut self, place: Place, position: u64) {
+    pub(super) fn set(&mut self, place: Place, position: u64, left_by: Option<LastRead>) {
         if self.young.len() >= GENERATION {
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.clear();
         }
-        self.young.insert(place, position);
+        self.young.insert(place, Bookmark { position, left_by });
     }
 
-    pub(super) fn get(&self, place: Place) -> Option<u64> {
+    pub(super) fn get(&self, place: Place) -> Option<Bookmark> {
         self.young
             .get(&place)
             .or_else(|| self.old.get(&place))
@@ -56,8 +72,9 @@ mod tests {
     fn the_latest_are_kept_and_no_more() {
         let place = |at| (GroupId(1), Sequence(1), Name::Offset(Offset(at)));
         let (mut bookmarks, generation) = (Bookmarks::default(), GENERATION as u64);
-        (0..=2 * generation).for_each(|at| bookmarks.set(place(at), at));
-        assert_eq!(bookmarks.get(place(generation)), Some(generation));
-        assert_eq!(bookmarks.get(place(generation - 1)), None);
+        (0..=2 * generation).for_each(|at| bookmarks.set(place(at), at, None));
+        let position = |at| bookmarks.get(place(at)).map(|it| it.position);
+        assert_eq!(position(generation), Some(generation));
+        assert_eq!(position(generation - 1), None);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use highwater_record::{Buffer, Offset};
 
-use super::bookmarks::Name;
+use super::bookmarks::{Bookmark, LastRead, Name};
 use super::pace::{PIECE_BYTES, UnderWay};
 use super::{Action, Store};
 use crate::alarm::{Alarm, Damage};
@@ -57,7 +57,9 @@ pub(super) struct ReadJob {
     position: u64,
     /// Whether only a [bookmark](super::bookmarks) says so.
     is_guess: bool,
-    /// Whether it goes on where another read has ended.
+    /// What its goal was at first, which may have been cut to a piece since.
+    asked_bytes: usize,
+    /// Whether its reader is worth [reading ahead](ahead) of.
     is_sequel: bool,
     /// Where a header was passed that does not hold.
     bad_at: Option<u64>,
@@ -133,7 +135,7 @@ impl<S: Storage> Store<S> {
     /// As [`read`](Store::read), from the entry that holds an offset, and for those whom no write waits for.
     /// While writes queue, what lies in files comes in smaller pieces and later, down to
     /// [`replay_bytes_per_second`](crate::StoreConfig::replay_bytes_per_second): time has to pass, as
-    /// [`next_deadline`](Store::next_deadline) says. Of one who goes on where it has stopped, files are
+    /// [`next_deadline`](Store::next_deadline) says. Of one who soon goes on where it has stopped, files are
     /// [read ahead](crate::StoreConfig::read_ahead_bytes).
     ///
     /// # Errors
@@ -212,6 +214,7 @@ impl<S: Storage> Store<S> {
                 reason: "no file holds it".to_owned(),
             });
         };
+        let asked_bytes = wanted.max_bytes;
         if self.has_to_wait(begin) {
             wanted.max_bytes = wanted.max_bytes.min(PIECE_BYTES);
         }
@@ -219,8 +222,10 @@ impl<S: Storage> Store<S> {
         let position = segment.points.for_index(from).map(|point| point.position);
         let mut job = new_job(state, segment, asker, goal, begin, position);
         let bookmark = self.bookmarks.get((group, segment.sequence, wanted.name()));
-        job.is_sequel = bookmark.is_some();
-        if let Some(position) = bookmark
+        let last = bookmark.and_then(|it| it.left_by);
+        job.asked_bytes = asked_bytes;
+        job.is_sequel = last.is_some_and(|it| ahead::is_sequel(it, self.now, asked_bytes));
+        if let Some(Bookmark { position, .. }) = bookmark
             && (job.point + 1..segment.written_end).contains(&position)
         {
             (job.position, job.is_guess) = (position, true);
@@ -497,8 +502,15 @@ impl<S: Storage> Store<S> {
                 }
                 self.count_read(job, &entries);
                 if let Goal::Entries(next) = job.goal {
-                    self.bookmarks
-                        .set((job.group, job.sequence, next.name()), position);
+                    let read = LastRead {
+                        ended_at: self.now,
+                        asked_bytes: job.asked_bytes,
+                    };
+                    self.bookmarks.set(
+                        (job.group, job.sequence, next.name()),
+                        position,
+                        Some(read),
+                    );
                 }
                 Parsed::Done(Ok(Found::Entries(entries)))
             }
@@ -510,7 +522,7 @@ impl<S: Storage> Store<S> {
             Walked::Timestamp(found) => {
                 if let Some(name) = found.map(|it| Name::Offset(it.offset)) {
                     self.bookmarks
-                        .set((job.group, job.sequence, name), position);
+                        .set((job.group, job.sequence, name), position, None);
                 }
                 Parsed::Done(Ok(Found::Timestamp(found)))
             }
@@ -772,6 +784,7 @@ fn new_job(
         point: position,
         position,
         is_guess: false,
+        asked_bytes: 0,
         is_sequel: false,
         bad_at: None,
         len,

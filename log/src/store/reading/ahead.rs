@@ -4,9 +4,9 @@
 //! Without it the disk would rest while an answer is sent and taken in, and the consumer while the disk is at work
 //! (`docs/performance/readers.md`, "Reading ahead").
 //!
-//! A read that goes on where one has ended begins a *stream*. Its reads are verified as all others are, and give way
-//! to writes as those do. It is only ever a guess: it ends when anything is in its way, and its reader then asks the
-//! disk, and meets there what is wrong.
+//! A fetch that soon goes on where one has ended begins a *stream*. Its reads are verified as all others are, and give
+//! way to writes as those do. It is only ever a guess: it ends when anything is in its way, and its reader then asks
+//! the disk, and meets there what is wrong.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,10 +21,14 @@ use crate::event::{Event, Read};
 use crate::ids::{GroupId, Ticket};
 use crate::storage::Storage;
 use crate::store::Store;
+use crate::store::bookmarks::LastRead;
 
 /// How many reads a stream holds: the one that was asked last, since an answer may have had no room for all
 /// that it was given, and those ahead.
 const READS_HELD: usize = 3;
+
+/// A reader that takes longer to come back spends next to none of its time on the disk, and leaves the room to others.
+const SOON: Duration = Duration::from_secs(1);
 
 /// How long a stream waits for its reader. One that is slower has all that was read for it read again.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -55,8 +59,12 @@ struct Stream {
     found: VecDeque<Vec<Entry>>,
     /// Behind all that they ever have.
     end: Offset,
+    /// Behind all that it has given to anybody.
+    given: Offset,
     /// How much it reads at a time, in bytes: the most that was asked for, since less may be the rest of a fetch.
     step: usize,
+    /// How many reads it may hold: one, until its reader has shown that the guess was right.
+    depth: usize,
     reading: Option<Reading>,
     asked_at: Duration,
 }
@@ -98,11 +106,16 @@ impl Streams {
 }
 
 impl Stream {
-    /// Whether it holds an offset, or is reading it for nobody yet.
+    /// Whether it holds an offset, or is reading it for nobody yet. Who asks beyond what was given is another reader,
+    /// for whom it would pass over what its own is still to get.
     fn serves(&self, offset: Offset) -> bool {
         let start = self.found.front().map_or(self.end, |it| it[0].base_offset);
         let is_free = self.reading.as_ref().is_some_and(|it| it.waiter.is_none());
-        (start..self.end).contains(&offset) || (offset == self.end && is_free)
+        (start..=self.given).contains(&offset) && (offset < self.end || is_free)
+    }
+
+    fn note_given(&mut self, entries: &[Entry]) {
+        self.given = self.given.max(end_of(entries));
     }
 
     /// Lets go of the reads that lie wholly below an offset.
@@ -124,6 +137,7 @@ impl<S: Storage> Store<S> {
         let room = self.streams.room(self.config.read_ahead_bytes);
         let stream = &mut self.streams.all[at];
         stream.asked_at = self.now;
+        stream.depth = READS_HELD;
         stream.step = step_for(max_bytes).clamp(stream.step, stream.step + room);
         stream.pass_to(offset);
         let Some(entries) = stream.found.front() else {
@@ -132,6 +146,7 @@ impl<S: Storage> Store<S> {
             return Some(Read::Pending);
         };
         let entries = answer(entries, offset, max_bytes);
+        stream.note_given(&entries);
         self.read_on(at);
         Some(Read::Ready(entries))
     }
@@ -150,7 +165,9 @@ impl<S: Storage> Store<S> {
             cuts: job.cuts,
             found: VecDeque::new(),
             end,
+            given: end,
             step,
+            depth: 1,
             reading: None,
             asked_at: self.now,
         });
@@ -163,6 +180,7 @@ impl<S: Storage> Store<S> {
         let stream = &mut self.streams.all[at];
         if let Some((ticket, max_bytes)) = stream.reading.take().and_then(|it| it.waiter) {
             let result = result.as_ref().map(|it| answer(it, stream.end, max_bytes));
+            let result = result.inspect(|it| stream.note_given(it));
             self.events.push(Event::ReadDone {
                 group: stream.group,
                 ticket,
@@ -195,7 +213,7 @@ impl<S: Storage> Store<S> {
     fn next_read(&self, stream: &Stream) -> Option<(ReadJob, Charge)> {
         let budget = self.pool.budget();
         let has_room = budget.used() + stream.step <= sixteenths(budget, READS_UP_TO);
-        if stream.reading.is_some() || stream.found.len() >= READS_HELD || !has_room {
+        if stream.reading.is_some() || stream.found.len() >= stream.depth || !has_room {
             return None;
         }
         let wanted = self.wanted_at(stream.group, stream.end, stream.step).ok()?;
@@ -206,6 +224,12 @@ impl<S: Storage> Store<S> {
         let job = self.job_for(stream.group, wanted, asker, Begin::InTurn);
         Some((job.ok()?, budget.charge(stream.step).ok()?))
     }
+}
+
+/// Whether a read that begins where `last` has ended is to begin a stream. One that asks for less may be the rest of
+/// the same fetch, which says nothing of whether another will follow.
+pub(super) fn is_sequel(last: LastRead, now: Duration, asked_bytes: usize) -> bool {
+    now < last.ended_at + SOON && asked_bytes >= last.asked_bytes
 }
 
 /// Of one read's entries, the one that holds an offset, and more up to `max_bytes` of bodies or to their end.

@@ -6,8 +6,8 @@ use crate::common::damage::{What, parts};
 use crate::common::{GROUP, HALF_BYTES, Node, check_body, config, format, open_store_with};
 use highwater_log::storage::{MemoryDisk, MemoryStorage};
 use highwater_log::{
-    Directory, Entry, EntryKind, Event, Expected, GroupConfig, Read, ReadError, StoreConfig, Term,
-    Ticket,
+    Directory, Entry, EntryKind, Event, Expected, GroupConfig, GroupId, Read, ReadError,
+    StoreConfig, Term, Ticket,
 };
 use highwater_record::{Budget, BufferPool, Offset};
 
@@ -16,7 +16,14 @@ const BYTES: usize = 100_000;
 
 const MEMORY: usize = 64 << 20;
 
-/// A log of a few files, with nothing in the tail cache.
+fn without_cache() -> StoreConfig {
+    StoreConfig {
+        tail_cache_bytes: 0,
+        ..config()
+    }
+}
+
+/// A log of a few files, of ten entries each. Nobody is known to go on at the first entry of one.
 struct Scene {
     node: Node,
     disk: MemoryDisk,
@@ -30,10 +37,6 @@ impl Scene {
         let mut storage = MemoryStorage::new(&disk);
         let directory = Directory::open(&mut storage, &Expected::default(), 1, HALF_BYTES).unwrap();
         let pool = BufferPool::new(budget.clone(), 4096);
-        let config = StoreConfig {
-            tail_cache_bytes: 0,
-            ..config
-        };
         let (mut node, _) = open_store_with(storage, pool, config, &directory, &[]).unwrap();
         let files = GroupConfig {
             segment_bytes: 1 << 20,
@@ -50,7 +53,7 @@ impl Scene {
     }
 
     fn new() -> Scene {
-        Scene::with(config())
+        Scene::with(without_cache())
     }
 
     fn append(&mut self, count: usize, term: u32) {
@@ -77,10 +80,11 @@ impl Scene {
         is_at_hand
     }
 
-    /// Has entries read from `index` on that nobody has asked for.
+    /// Has an entry read that nobody has asked for.
     fn read_up_to(&mut self, index: u64) {
         self.is_at_hand(index - 2);
         self.is_at_hand(index - 1);
+        assert_eq!(self.reads_ahead(), 1);
     }
 
     /// Has the read of an entry begun, and not ended.
@@ -92,6 +96,20 @@ impl Scene {
             self.node.turn();
             self.node.store.wait();
         }
+        assert_eq!(self.reads_ahead(), 1);
+    }
+
+    /// How many entries are given to who has room for three.
+    fn fetch_three(&mut self, index: u64) -> usize {
+        let entries = self
+            .node
+            .fetch(GROUP, Offset((index - 1) * 10), 7 * BYTES / 2);
+        self.node.settle();
+        entries.unwrap().len()
+    }
+
+    fn reads_ahead(&self) -> u64 {
+        self.node.store.counters().reads_ahead
     }
 
     /// In entries.
@@ -125,7 +143,7 @@ fn nothing_is_read_ahead_of_who_jumps_or_reads_by_index() {
         scene.is_at_hand(index);
     }
     scene.node.read_all(GROUP);
-    assert_eq!(scene.node.store.counters().reads_ahead, 0);
+    assert_eq!(scene.reads_ahead(), 0);
 }
 
 #[test]
@@ -134,7 +152,7 @@ fn nothing_is_read_ahead_of_who_takes_two_reads_for_one_fetch() {
     for (offset, max_bytes) in [(100, 3 * BYTES / 2), (110, BYTES / 2)] {
         scene.node.fetch(GROUP, Offset(offset), max_bytes).unwrap();
     }
-    assert_eq!(scene.node.store.counters().reads_ahead, 0);
+    assert_eq!(scene.reads_ahead(), 0);
 }
 
 #[test]
@@ -142,7 +160,7 @@ fn nothing_is_read_ahead_of_who_has_searched_for_a_time() {
     let mut scene = Scene::new();
     let found = scene.node.search(GROUP, 0).unwrap().unwrap();
     scene.is_at_hand(found);
-    assert_eq!(scene.node.store.counters().reads_ahead, 0);
+    assert_eq!(scene.reads_ahead(), 0);
 }
 
 #[test]
@@ -199,23 +217,70 @@ fn who_is_a_little_further_takes_nothing_from_who_is_read_ahead_of() {
 }
 
 #[test]
+fn who_is_a_little_behind_takes_nothing_from_who_is_read_ahead_of() {
+    let mut scene = Scene::new();
+    let given = [1, 4, 7].map(|it| scene.fetch_three(it));
+    assert_eq!(given, [3; 3]);
+    assert_eq!([7, 10].map(|it| scene.is_at_hand(it)), [true; 2]);
+}
+
+#[test]
+fn reads_ahead_grow_with_what_is_asked_as_far_as_there_is_room() {
+    let given_with = |read_ahead_bytes| {
+        let mut scene = Scene::with(StoreConfig {
+            read_ahead_bytes,
+            ..without_cache()
+        });
+        scene.read_up_to(3);
+        [3, 4].map(|it| scene.fetch_three(it))
+    };
+    assert_eq!([3 * BYTES, 12 * BYTES].map(given_with), [[1, 1], [1, 3]]);
+}
+
+#[test]
+fn what_the_tail_cache_has_is_not_read_ahead() {
+    let mut scene = Scene::with(StoreConfig {
+        tail_cache_bytes: 10 * BYTES,
+        ..config()
+    });
+    for index in 1..=40 {
+        scene.is_at_hand(index);
+    }
+    let cached = scene.node.store.counters().cache_hits;
+    assert!((1..=10).contains(&cached));
+    assert_eq!(scene.read_from_disk(), 40 - cached);
+}
+
+#[test]
+fn what_was_read_of_another_group_is_not_given() {
+    const OTHER: GroupId = GroupId(8);
+    let mut scene = Scene::new();
+    scene.node.create(OTHER);
+    scene.node.promise(OTHER, 2);
+    scene.node.append(OTHER, 2, 5);
+    scene.node.settle();
+    scene.read_up_to(3);
+    assert_eq!(scene.node.consume(OTHER, 3).id.term, Term(2));
+}
+
+#[test]
 fn what_was_cut_is_not_given() {
     for read_ahead in [Scene::read_up_to, Scene::begin_to_read] {
         let mut scene = Scene::new();
-        read_ahead(&mut scene, 12);
+        read_ahead(&mut scene, 15);
         scene.node.promise(GROUP, 2);
-        scene.node.cut(GROUP, 12);
+        scene.node.cut(GROUP, 15);
         scene.append(3, 2);
-        assert_eq!(scene.node.consume(GROUP, 12).id.term, Term(2));
+        assert_eq!(scene.node.consume(GROUP, 15).id.term, Term(2));
     }
 }
 
 #[test]
 fn who_waits_for_a_read_ahead_is_told_of_a_cut() {
     let mut scene = Scene::new();
-    scene.begin_to_read(12);
-    let read = scene.ask(12, 1);
-    scene.node.cut(GROUP, 12);
+    scene.begin_to_read(15);
+    let read = scene.ask(15, 1);
+    scene.node.cut(GROUP, 15);
     let found = scene.node.finish(read, Ticket(1));
     assert!(matches!(found, Err(ReadError::Cut)), "{found:?}");
 }
@@ -245,6 +310,17 @@ fn what_nobody_comes_for_is_let_go() {
 }
 
 #[test]
+fn what_is_asked_for_in_time_is_kept() {
+    let mut scene = Scene::new();
+    scene.read_up_to(3);
+    for index in 3..8 {
+        scene.node.now += Duration::from_secs(3);
+        scene.node.settle();
+        assert!(scene.is_at_hand(index));
+    }
+}
+
+#[test]
 fn memory_that_is_short_is_left_to_others() {
     let mut scene = Scene::new();
     scene.read_up_to(3);
@@ -261,11 +337,11 @@ fn memory_that_is_short_is_left_to_others() {
 fn no_more_is_read_ahead_than_there_may_be() {
     let mut scene = Scene::with(StoreConfig {
         read_ahead_bytes: 2 * 3 * (64 << 10),
-        ..config()
+        ..without_cache()
     });
     let readers = [3, 13, 23];
-    for index in readers {
-        scene.read_up_to(index);
+    for index in readers.into_iter().flat_map(|it| it - 2..it) {
+        scene.is_at_hand(index);
     }
     assert_eq!(readers.map(|it| scene.is_at_hand(it)), [true, true, false]);
 }
@@ -274,7 +350,7 @@ fn no_more_is_read_ahead_than_there_may_be() {
 fn motley(rng: &mut fastrand::Rng) -> (Scene, Vec<Entry>) {
     let mut scene = Scene::empty(StoreConfig {
         map_sealed: rng.bool(),
-        ..config()
+        ..without_cache()
     });
     for _ in 0..200 {
         let bytes = rng.usize(..150_000) >> rng.u32(..12);
@@ -310,6 +386,6 @@ fn consumers_that_meet_and_go_back_get_what_they_ask_for() {
             let next = entries.last().unwrap().end_offset().0.saturating_sub(back);
             *offset = Offset(next % end.0);
         }
-        assert!(scene.node.store.counters().reads_ahead > 0, "seed {seed}");
+        assert!(scene.reads_ahead() > 0, "seed {seed}");
     }
 }

@@ -420,7 +420,8 @@ fn a_large_file_is_mapped_for_its_second_consumer() {
     // The first one asks again for what its answer had no room for.
     let mapped = [1, 2, 2, 3].map(|index| maps(&mut node, index));
     assert_eq!(mapped, [false; 4]);
-    assert!(maps(&mut node, 1));
+    // The last entry was read ahead, and counts all the same.
+    assert!(maps(&mut node, 2));
 }
 
 #[test]
@@ -468,19 +469,29 @@ fn consumers_give_way_to_writes_that_queue_and_followers_do_not() {
     check_read(&mut node, 102);
 }
 
-#[test]
-fn a_further_piece_of_one_fetch_has_nothing_read_ahead() {
+/// The counts of reads ahead, and of all that were spaced, when the first consumer has gone on.
+fn after_a_further_piece(max_bytes: usize) -> (u64, u64) {
     let mut node = behind_a_slow_write(config());
-    let rest = node
-        .store
-        .read_in_turn(GROUP, Offset(10), 3 * MIB, Ticket(103));
-    assert!(matches!(rest, Ok(Read::Pending)));
+    let store = &mut node.store;
+    let read = store.read_in_turn(GROUP, Offset(10), max_bytes, Ticket(103));
+    assert!(matches!(read, Ok(Read::Pending)));
     while let Some(due) = node.store.read_deadline() {
         node.now = due;
         node.settle();
     }
     assert_eq!(take_read(&mut node, 103).unwrap().len(), 1, "a piece");
-    assert_eq!(node.store.counters().reads_ahead, 0);
+    let counters = node.store.counters();
+    (counters.reads_ahead, counters.spaced_reads)
+}
+
+#[test]
+fn a_further_piece_of_one_fetch_has_nothing_read_ahead() {
+    assert_eq!(after_a_further_piece(3 * MIB), (0, 3));
+}
+
+#[test]
+fn reads_ahead_give_way_to_writes_too() {
+    assert_eq!(after_a_further_piece(4 * MIB), (1, 4));
 }
 
 /// After how many ticks a consumer's read is done, if what `begin` asks of the disk takes so many.

@@ -7,11 +7,15 @@
 //! Only the copy is done there. It is the connection's task that waits for room in a socket, so a client
 //! that does not read holds up no other.
 //!
+//! The scheduler leaves a processor to whoever has it, for a millisecond or more, also when a shard wakes up there.
+//! So the thread writes in short steps, and between them lets those go first who wait ([`Yields`]).
+//!
 //! Batches of mapped files are not copied at all, unless they are tiny: the socket borrows their pages ([`Lender`]).
 
 use std::io::{self, IoSlice};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_log::storage::{Lender, MappedFiles};
@@ -30,6 +34,18 @@ const BULK_BYTES: usize = 256 << 10;
 /// After so many bytes a connection begins no further write, and others have their turn. It is what a socket
 /// holds at most by Linux's default (`tcp_wmem`, tcp(7)).
 const TURN_BYTES: usize = 4 << 20;
+
+/// The most that one system call writes, in about 0.1 ms.
+const STEP_BYTES: usize = 256 << 10;
+
+/// For how long a shard keeps a processor at most, unless it is busy all the time.
+const BRIEF: Duration = Duration::from_micros(500);
+
+/// For so many times as long as a yield has taken beyond that, there is no other.
+const UNYIELDING: u32 = 16;
+
+/// The longest that is, since a process may have been stopped in a yield.
+const UNYIELDING_MAX: Duration = Duration::from_millis(500);
 
 /// The thread. It ends when this is dropped.
 #[derive(Debug)]
@@ -56,20 +72,34 @@ impl Drop for Joined {
     }
 }
 
+/// When the thread calls sched_yield(2). A shard soon gives the processor back. But a thread that computes all the
+/// time, as one of an embedding service may, would get a whole slice for each step.
+#[derive(Debug, Default)]
+struct Yields {
+    not_before: Option<Instant>,
+}
+
+impl Yields {
+    fn offer(&mut self, now: impl Fn() -> Instant, give_way: impl FnOnce()) {
+        let begun = now();
+        if self.not_before.is_some_and(|it| begun < it) {
+            return;
+        }
+        give_way();
+        let back = now();
+        let too_long = (back - begun).saturating_sub(BRIEF);
+        self.not_before = Some(back + (too_long * UNYIELDING).min(UNYIELDING_MAX));
+    }
+}
+
 impl BulkSender {
     /// Fails when the system gives no thread.
     pub(crate) fn start(name: String, files: MappedFiles) -> io::Result<Self> {
         let (jobs, waiting) = mpsc::channel::<Job>();
         let thread = thread::Builder::new().name(name).spawn(move || {
-            let mut lender = Lender::new(files);
-            for job in waiting {
-                let socket: &TcpStream = (*job.socket).as_ref();
-                let left = fill(job.unsent, |chunks| {
-                    socket.try_io(Interest::WRITABLE, || lender.write(socket, chunks))
-                });
-                // The connection may have ended.
-                let _ = job.left.send(left);
-            }
+            let mut yields = Yields::default();
+            let after_step = || yields.offer(Instant::now, thread::yield_now);
+            work(waiting, Lender::new(files), after_step);
         })?;
         Ok(Self {
             jobs,
@@ -82,6 +112,19 @@ impl BulkSender {
             socket: Arc::new(socket),
             jobs: &self.jobs,
         }
+    }
+}
+
+/// All that the thread does.
+fn work(waiting: mpsc::Receiver<Job>, mut lender: Lender, mut after_step: impl FnMut()) {
+    for job in waiting {
+        let socket: &TcpStream = (*job.socket).as_ref();
+        let left = fill(job.unsent, |chunks| {
+            let written = socket.try_io(Interest::WRITABLE, || lender.write(socket, chunks));
+            written.inspect(|_| after_step())
+        });
+        // The connection may have ended.
+        let _ = job.left.send(left);
     }
 }
 
@@ -131,7 +174,7 @@ fn fill(
 ) -> io::Result<Unsent> {
     let mut bytes = 0;
     while !unsent.is_empty() && bytes < TURN_BYTES {
-        let written = match write(&unsent.slices()) {
+        let written = match write(&unsent.slices(STEP_BYTES)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
             written => written?,
         };
@@ -143,6 +186,7 @@ fn fill(
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use std::os::unix::fs::FileExt;
 
     use highwater_log::storage::{
@@ -227,6 +271,51 @@ mod tests {
     fn a_socket_that_is_never_full_leaves_the_thread_to_others() {
         let left = fill(Unsent::new(endless()), |chunks| Ok(chunks[0].len())).unwrap();
         assert_eq!(Unsent::new(endless()).len() - left.len(), TURN_BYTES);
+    }
+
+    #[tokio::test]
+    async fn others_may_go_first_after_each_step_of_an_answer() {
+        let ((jobs, waiting), (step, steps)) = (mpsc::channel(), mpsc::channel());
+        let lender = Lender::new(MappedFiles::default());
+        let thread = thread::spawn(move || work(waiting, lender, || step.send(()).unwrap()));
+        let sender = BulkSender {
+            jobs,
+            _thread: Joined(Some(thread)),
+        };
+        check_arrives(&sender, vec![vec![1; 256 * STEP_BYTES].into()]).await;
+        // The last few bytes may be written without the thread.
+        assert!(steps.try_iter().count() >= 255);
+    }
+
+    /// After how many of so many steps of 0.1 ms the thread yields, if each yield takes so long.
+    fn yields_in(steps: u32, clock: &Cell<Instant>, yields: &mut Yields, each: Duration) -> u32 {
+        let mut count = 0;
+        for _ in 0..steps {
+            clock.set(clock.get() + Duration::from_micros(100));
+            let give_way = || {
+                count += 1;
+                clock.set(clock.get() + each);
+            };
+            yields.offer(|| clock.get(), give_way);
+        }
+        count
+    }
+
+    #[test]
+    fn shards_always_go_first_and_who_computes_all_the_time_seldom() {
+        let (clock, mut yields) = (Cell::new(Instant::now()), Yields::default());
+        let (turn, slice) = (Duration::from_micros(300), Duration::from_millis(3));
+        assert_eq!(yields_in(10_000, &clock, &mut yields, turn), 10_000);
+        let lost = slice * yields_in(10_000, &clock, &mut yields, slice);
+        assert!((slice..Duration::from_millis(100)).contains(&lost));
+        assert!(yields_in(10_000, &clock, &mut yields, turn) > 9_000);
+    }
+
+    #[test]
+    fn a_process_that_was_stopped_soon_yields_again() {
+        let (clock, mut yields) = (Cell::new(Instant::now()), Yields::default());
+        yields_in(1, &clock, &mut yields, Duration::from_secs(3_600));
+        assert!(yields_in(10_000, &clock, &mut yields, Duration::ZERO) > 0);
     }
 
     #[tokio::test]

@@ -244,7 +244,7 @@ pub async fn write_chunks<W: AsyncWrite + Unpin>(
 ) -> io::Result<()> {
     let mut unsent = Unsent::new(chunks);
     while !unsent.is_empty() {
-        let written = stream.write_vectored(&unsent.slices()).await?;
+        let written = stream.write_vectored(&unsent.slices(usize::MAX)).await?;
         unsent.advance(written)?;
     }
     stream.flush().await
@@ -288,11 +288,16 @@ impl Unsent {
         self.chunks.into()
     }
 
-    /// What to hand to the next writev(2): the first chunks, each whole.
+    /// What to hand to the next writev(2): the first chunks, cut off behind `bytes_max`.
     #[must_use]
-    pub fn slices(&self) -> Vec<IoSlice<'_>> {
-        let next = self.chunks.iter().take(SLICES_MAX);
-        next.map(|chunk| IoSlice::new(chunk)).collect()
+    pub fn slices(&self, bytes_max: usize) -> Vec<IoSlice<'_>> {
+        let mut room = bytes_max;
+        let next = self.chunks.iter().take(SLICES_MAX).map_while(|chunk| {
+            let len = chunk.len().min(room);
+            room -= len;
+            (len > 0).then(|| IoSlice::new(&chunk[..len]))
+        });
+        next.collect()
     }
 
     /// That call has written so many bytes.
@@ -507,6 +512,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn frames_that_need_all_there_is_are_read_one_after_the_other() {
         read_together(5, 6 << 20).await;
+    }
+
+    #[test]
+    fn slices_end_within_a_chunk_or_behind_it_and_none_is_empty() {
+        let unsent = Unsent::new(["ab", "cde", "f"].map(Bytes::from).to_vec());
+        let lengths = |max| -> Vec<_> { unsent.slices(max).iter().map(|it| it.len()).collect() };
+        assert_eq!(lengths(2), [2]);
+        assert_eq!(lengths(4), [2, 2]);
+        assert_eq!(lengths(usize::MAX), [2, 3, 1]);
     }
 
     #[tokio::test]

@@ -38,7 +38,7 @@ const TURN_BYTES: usize = 4 << 20;
 /// The most that one system call writes, in about 0.1 ms.
 const STEP_BYTES: usize = 256 << 10;
 
-/// For how long a shard keeps a processor at most, unless it is busy all the time.
+/// A shard seldom keeps a processor for longer, unless it is busy all the time.
 const BRIEF: Duration = Duration::from_micros(500);
 
 /// For so many times as long as a yield has taken beyond that, there is no other.

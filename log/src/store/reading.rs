@@ -4,6 +4,7 @@
 //! Whatever comes from a disk is verified, header and body, before anyone sees it.
 
 mod ahead;
+mod maps;
 mod walk;
 
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::group::Group;
 use crate::group::segment::{Segment, SegmentState};
 use crate::ids::{GroupId, LogIndex, Sequence, Ticket};
 use crate::paths;
-use crate::storage::{FileId, LARGE_FILE_BYTES, Mapping, Op, Output, Storage, StorageError};
+use crate::storage::{FileId, Mapping, Op, Output, Storage, StorageError};
 use ahead::StreamId;
 pub(super) use ahead::Streams;
 use walk::{Walk, Walked, Wanted};
@@ -99,15 +100,6 @@ enum SourceState {
     Reading { start: u64 },
     Mapping,
     Populating(Arc<dyn Mapping>),
-}
-
-/// Keeps a mapping alive as long as anyone holds bytes of it.
-struct MappedFile(Arc<dyn Mapping>);
-
-impl AsRef<[u8]> for MappedFile {
-    fn as_ref(&self) -> &[u8] {
-        self.0.bytes()
-    }
 }
 
 impl<S: Storage> Store<S> {
@@ -372,19 +364,6 @@ impl<S: Storage> Store<S> {
         state.segment_mut(job.sequence)
     }
 
-    fn populate(&self, job: &mut ReadJob, mapping: Arc<dyn Mapping>) -> Op {
-        let len = mapping.bytes().len();
-        let end = window_end(job, len);
-        let offset = to_usize(job.position).min(end);
-        job.source = SourceState::Populating(Arc::clone(&mapping));
-        Op::Populate {
-            mapping,
-            offset,
-            len: end - offset,
-            beside_writes: self.wrote_within(WRITES_GO_ON),
-        }
-    }
-
     fn read_op(&self, job: &mut ReadJob, file: FileId) -> Op {
         let align = u64_of(self.align);
         let offset = job.position - job.position % align;
@@ -445,10 +424,7 @@ impl<S: Storage> Store<S> {
                 }
             }
             (SourceState::Populating(mapping), _) if !is_gone => {
-                let whole = Buffer::from_owner(MappedFile(Arc::clone(&mapping)));
-                let end = window_end(&job, whole.len());
-                let window = whole.slice(to_usize(job.position).min(end)..end);
-                let start = job.position;
+                let (window, start) = (job.window(&mapping), job.position);
                 match self.parse(&mut job, &window, start) {
                     Parsed::Done(found) => return self.finish_read(&job, found),
                     Parsed::More => self.populate(&mut job, mapping),
@@ -675,13 +651,6 @@ impl<S: Storage> Store<S> {
         self.limit_open_files();
     }
 
-    fn keep_mapped(&mut self, job: &ReadJob, mapping: &Arc<dyn Mapping>) {
-        if let Some(segment) = self.segment_of_job(job) {
-            segment.keep_mapped(mapping);
-        }
-        self.limit_open_files();
-    }
-
     /// Whether any read of this file is under way.
     pub(super) fn is_being_read(&self, group: GroupId, sequence: Sequence) -> bool {
         let mut jobs = self.jobs.values();
@@ -816,25 +785,6 @@ fn first_len(
 }
 
 impl ReadJob {
-    /// Whether no consumer has come this far in a large file. What was written directly is not in the
-    /// page cache, and to bring it there takes twice the processor time of a direct read, or more. That is
-    /// left to whoever shows that it is wanted again, by beginning further back: the first one repeats its
-    /// last read whenever an answer had no room for that.
-    fn passes_through(&self, segment: &Segment) -> bool {
-        let is_repeated =
-            self.point == segment.reads.furthest_read && segment.reads.mapping.is_none();
-        segment.written_end >= LARGE_FILE_BYTES
-            && (self.point > segment.reads.furthest_read || is_repeated)
-    }
-
-    /// Notes how far consumers have come. That a follower has needed a file once does not say that anybody will
-    /// again, and nobody may want what is read ahead.
-    fn note_in(&self, segment: &mut Segment) {
-        if let (Begin::InTurn, Asker::Owner(_)) = (self.begin, self.asker) {
-            segment.reads.furthest_read = segment.reads.furthest_read.max(self.point);
-        }
-    }
-
     fn alarm(&self, offset: u64, damage: Damage) -> Alarm {
         Alarm {
             group: Some(self.group),
@@ -847,10 +797,6 @@ impl ReadJob {
     fn opens_for_writing(&self) -> bool {
         matches!(self.source, SourceState::Opening { write: true })
     }
-}
-
-fn window_end(job: &ReadJob, len: usize) -> usize {
-    to_usize(job.position).saturating_add(job.len).min(len)
 }
 
 fn walk_index(job: &ReadJob) -> LogIndex {

@@ -194,7 +194,7 @@ pub enum Op {
     },
     /// Brings a window of a mapping into memory, so that reading it meets no page fault, and
     /// reports errors of the disk instead of letting a later access die of them.
-    /// Answers [`Output::Done`].
+    /// Answers [`Output::Populated`].
     Populate {
         /// Which mapping.
         mapping: Arc<dyn Mapping>,
@@ -247,6 +247,12 @@ pub enum Output {
     Listed(Vec<DirEntry>),
     /// The mapping, released when its last owner drops it.
     Mapped(Arc<dyn Mapping>),
+    /// The window is in memory.
+    Populated {
+        /// How many bytes the disk was asked for, with what was read ahead. 0 if all were in memory, or if the
+        /// system keeps no count.
+        from_disk: u64,
+    },
     /// Room on the file system, in bytes.
     Space {
         /// What may still be written.
@@ -274,14 +280,15 @@ pub trait Mapping: std::fmt::Debug + Send + Sync {
     fn bytes(&self) -> &[u8];
 
     /// Brings `len` bytes from `offset` into memory, a little at a time if that is
-    /// `beside_writes`. **Blocks**: backends call it for [`Op::Populate`] where blocking is
-    /// allowed.
+    /// `beside_writes`, and says how many came [from the disk](Output::Populated). **Blocks**: backends
+    /// call it for [`Op::Populate`] where blocking is allowed.
     ///
     /// # Errors
     ///
     /// [`StorageError::Invalid`] if the window leaves the mapping, [`StorageError::Io`] if the
     /// disk cannot deliver it.
-    fn populate(&self, offset: usize, len: usize, beside_writes: bool) -> Result<(), StorageError>;
+    fn populate(&self, offset: usize, len: usize, beside_writes: bool)
+    -> Result<u64, StorageError>;
 }
 
 /// What became of one operation.

@@ -277,7 +277,10 @@ impl System {
                 offset,
                 len,
                 beside_writes,
-            } => mapping.populate(offset, len, beside_writes).map(done),
+            } => {
+                let from_disk = mapping.populate(offset, len, beside_writes)?;
+                Ok(Answer::Other(Output::Populated { from_disk }))
+            }
             Call::Space => self.space(),
         }
     }

@@ -1,6 +1,7 @@
 //! Runs operations on a storage and waits for them, so that a property reads as a story.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_log::storage::{
@@ -93,6 +94,24 @@ impl Driver {
         match self.run(op) {
             Ok(Output::Done) => {}
             other => panic!("{what:.200}: {other:?}"),
+        }
+    }
+
+    /// Gives how many bytes came from the disk.
+    pub(crate) fn populate(
+        &mut self,
+        mapping: &Arc<dyn Mapping>,
+        window: Range<usize>,
+        beside_writes: bool,
+    ) -> u64 {
+        match self.run(Op::Populate {
+            mapping: Arc::clone(mapping),
+            offset: window.start,
+            len: window.len(),
+            beside_writes,
+        }) {
+            Ok(Output::Populated { from_disk }) => from_disk,
+            other => panic!("populate {window:?}: {other:?}"),
         }
     }
 

@@ -370,11 +370,29 @@ impl Mapping for Cold {
         &[0]
     }
 
-    fn populate(&self, _: usize, _: usize, _: bool) -> Result<(), StorageError> {
+    fn populate(&self, _: usize, _: usize, _: bool) -> Result<u64, StorageError> {
         // So that a test which fails ends.
         _ = self.0.recv_timeout(std::time::Duration::from_secs(60));
-        Ok(())
+        Ok(0)
     }
+}
+
+#[test]
+fn a_window_says_how_much_of_it_came_from_the_disk() {
+    const MIB: usize = 1 << 20;
+    let scratch = Scratch::new();
+    let directory = scratch.open();
+    let is_counted = directory.bypasses_page_cache() && Path::new("/proc/self/io").exists();
+    let mut disk = Driver::new(Box::new(portable(directory, 16 * MIB)));
+    let blocks = 4 * MIB / disk.alignment();
+    let file = disk.create_and_open("a", blocks as u64);
+    disk.write(file, 0, &disk.blocks(blocks, 1));
+    let mapping = disk.map("a");
+    // The first time, the thread may have to read its own code from the disk, too.
+    disk.populate(&mapping, 3 * MIB..4 * MIB, true);
+    let windows = [0..MIB, 0..3 * MIB, MIB..2 * MIB];
+    let mibs = windows.map(|it| disk.populate(&mapping, it, true) / MIB as u64);
+    assert_eq!(mibs, if is_counted { [1, 2, 0] } else { [0; 3] });
 }
 
 #[test]

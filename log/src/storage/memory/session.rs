@@ -1,6 +1,6 @@
 //! One life on a disk in memory: its open files, and operations in their two steps.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use highwater_record::{Buffer, BufferMut};
 
@@ -9,6 +9,7 @@ use super::image::{Effect, Image};
 use super::node::{BadSectors, Left};
 use super::tree::NodeId;
 use crate::storage::files::{FileTable, OPEN_FILES_MAX};
+use crate::storage::mapping::PAGE_BYTES;
 use crate::storage::op::total;
 use crate::storage::{FileId, Mapping, Op, Output, StorageError, check};
 
@@ -290,8 +291,8 @@ impl Session {
                 len,
                 beside_writes,
             } => {
-                mapping.populate(offset, len, beside_writes)?;
-                Effect::None
+                let from_disk = mapping.populate(offset, len, beside_writes)?;
+                return answer(Output::Populated { from_disk });
             }
             Op::Space => {
                 let available = image.capacity.saturating_sub(image.used());
@@ -396,6 +397,8 @@ struct MemoryMapping {
     path: String,
     bytes: Vec<u8>,
     bad_sectors: BadSectors,
+    /// Of each page. There is no page cache, so each mapping begins with none.
+    populated: Mutex<Vec<bool>>,
     /// Lets the disk refuse to change what is mapped.
     _alive: Arc<()>,
 }
@@ -405,9 +408,17 @@ impl Mapping for MemoryMapping {
         &self.bytes
     }
 
-    fn populate(&self, offset: usize, len: usize, _: bool) -> Result<(), StorageError> {
+    fn populate(&self, offset: usize, len: usize, _: bool) -> Result<u64, StorageError> {
         check::window(&self.path, offset, len, self.bytes.len())?;
-        self.bad_sectors.check(&self.path, offset as u64, len)
+        self.bad_sectors.check(&self.path, offset as u64, len)?;
+        let mut populated = self
+            .populated
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let pages = &mut populated[offset / PAGE_BYTES..(offset + len).div_ceil(PAGE_BYTES)];
+        let absent = pages.iter().filter(|it| !**it).count();
+        pages.fill(true);
+        Ok((absent * PAGE_BYTES) as u64)
     }
 }
 
@@ -418,6 +429,7 @@ fn map(image: &mut Image, path: String) -> Result<Begun, StorageError> {
     check::mappable(&path, bytes.len() as u64)?;
     let mapping = MemoryMapping {
         path,
+        populated: Mutex::new(vec![false; bytes.len().div_ceil(PAGE_BYTES)]),
         bytes,
         bad_sectors: image.node(node).bad_sectors.clone(),
         _alive: image.mapped(node),

@@ -358,25 +358,10 @@ pub(crate) fn a_mapping_shows_the_file_and_outlives_it(subject: &Subject) {
     let len = mapping.bytes().len();
     assert_eq!(len, data.len());
     for beside_writes in [false, true] {
-        disk.done(Op::Populate {
-            mapping: mapping.clone(),
-            offset: 0,
-            len,
-            beside_writes,
-        });
+        disk.populate(&mapping, 0..len, beside_writes);
     }
-    disk.done(Op::Populate {
-        mapping: mapping.clone(),
-        offset: 12_345,
-        len: 1,
-        beside_writes: true,
-    });
-    disk.done(Op::Populate {
-        mapping: mapping.clone(),
-        offset: len,
-        len: 0,
-        beside_writes: true,
-    });
+    assert_eq!(disk.populate(&mapping, 12_345..12_346, true), 0);
+    assert_eq!(disk.populate(&mapping, len..len, true), 0);
     refused!(
         disk,
         Op::Populate {

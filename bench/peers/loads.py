@@ -24,6 +24,8 @@ CONSUMER = "reader"
 BLOCK_BYTES = 4_096
 # How far apart a load at a fixed rate wakes up at least (bench/src/pace.rs).
 TICK_MS = 0.25
+# For so long after a write a node is sparing with the page cache (log/src/store/reading/maps.rs).
+WRITES_GO_ON_S = 1
 
 
 @dataclasses.dataclass(frozen=True)
@@ -59,6 +61,7 @@ class KafkaDriver:
         self.measured = ["--durability", durability]
         for pid in site.servers.pids:
             self.measured += ["--server-pid", pid]
+        self.first_read_at: dict[str, float] = {}
 
     def prepare(self, topic: str, load: Load) -> None:
         self.create(topic, load.partitions)
@@ -82,6 +85,11 @@ class KafkaDriver:
                                    *self.measured, seconds=load.warm_up + load.seconds + PATIENCE_S))
 
     def consume(self, topic: str) -> dict:
+        """However quick a topic's first reader was, the second is not beside the writes that filled it."""
+        now = time.monotonic()
+        if topic in self.first_read_at:
+            time.sleep(max(0, self.first_read_at[topic] + WRITES_GO_ON_S - now))
+        self.first_read_at.setdefault(topic, now)
         return last_line(self._run("bench", "consume", "--topic", topic, *self.way, *self.measured))
 
     def tail(self, topic: str, load: Load, readers: int = 1) -> dict:

@@ -248,6 +248,16 @@ class Loads(unittest.TestCase):
         with self.assertRaises(Failed):
             loads.last_line("")
 
+    def test_a_second_reader_waits_until_the_writes_are_long_over(self):
+        site = mock.Mock(bootstrap="a:1")
+        site.servers.pids = []
+        driver, clock = loads.KafkaDriver("highwater", site, "synced", {}), mock.Mock()
+        clock.monotonic.side_effect = [10, 10.25, 12, 12.5]
+        with mock.patch("loads.run", return_value="{}"), mock.patch("loads.time", clock):
+            for topic in "aaab":
+                driver.consume(topic)
+        self.assertEqual(clock.sleep.call_args_list, [mock.call(0.75), mock.call(0)])
+
     def test_a_topic_is_loaded_when_every_broker_knows_it(self):
         site, asked = mock.Mock(bootstrap="a:1,b:2"), []
 

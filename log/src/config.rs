@@ -57,6 +57,7 @@ pub struct StoreConfig {
     pub large_bytes_at_once: usize,
     /// Whether sealed files are read from mappings; otherwise by direct reads. A file of 16 MiB or
     /// more is read directly either way, except where it was [read in turn](crate::Store::read_in_turn) before.
+    /// While writes go on, seven bytes of it are still read directly for each that a mapping takes from the disk.
     pub map_sealed: bool,
     /// How much may be [read in turn](crate::Store::read_in_turn) in a second however long writes queue,
     /// in bytes, beside four times what is written.

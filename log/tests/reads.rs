@@ -434,6 +434,61 @@ fn followers_that_catch_up_leave_a_large_file_unmapped_for_its_first_consumer() 
     assert_eq!(mapped, [false; 3]);
 }
 
+/// Of so many entries of 256 KiB in a sealed file, how many each consumer has from a mapping. The others it has directly.
+fn mapped_for_each<const CONSUMERS: usize>(
+    entries: u64,
+    beside_writes: [bool; CONSUMERS],
+) -> [u64; CONSUMERS] {
+    const BYTES: usize = 256 << 10;
+    let mapped = StoreConfig {
+        map_sealed: true,
+        ..config()
+    };
+    // Nobody reads the first entry. It makes the file long enough for all.
+    let mut node = on_disk(1, 6 * MIB, mapped);
+    for _ in 0..entries {
+        node.append_sized(GROUP, 1, BYTES);
+        node.settle();
+    }
+    node.now += GroupConfig::default().segment_age;
+    node.append_sized(GROUP, 1, 100);
+    node.settle();
+    seal_all(&mut node);
+    beside_writes.map(|beside_writes| {
+        node.now += Duration::from_secs(10);
+        node.settle();
+        if beside_writes {
+            node.append_sized(OTHER, 1, 100);
+            node.settle();
+        }
+        let before = node.store.counters().mapped_bytes;
+        (2..=entries + 1).for_each(|index| check_body(&node.consume(GROUP, index)));
+        (node.store.counters().mapped_bytes - before) / BYTES as u64
+    })
+}
+
+#[test]
+fn beside_writes_a_large_file_comes_into_memory_by_and_by() {
+    let mapped = mapped_for_each(48, [true; 14]);
+    assert_eq!((mapped[0], mapped[1], mapped[13]), (0, 48 / 8, 48));
+    let direct: u64 = mapped[1..].iter().map(|it| 48 - it).sum();
+    assert_eq!(direct / 48, 7, "{mapped:?}");
+}
+
+#[test]
+fn without_writes_a_large_file_comes_into_memory_at_once_and_is_read_there_beside_them() {
+    assert_eq!(mapped_for_each(48, [false, false, true]), [0, 48, 48]);
+    assert_eq!(
+        mapped_for_each(48, [true, true, false, true]),
+        [0, 6, 48, 48]
+    );
+}
+
+#[test]
+fn a_small_file_is_mapped_for_everybody() {
+    assert_eq!(mapped_for_each(16, [true; 2]), [16; 2]);
+}
+
 /// Two reads in turn behind a write that has taken long: the first is done, the second waits.
 fn behind_a_slow_write(config: StoreConfig) -> Node<Slow> {
     // Three files, since retention keeps the last one that is sealed.

@@ -78,6 +78,8 @@ pub(crate) struct Reads {
     pub(crate) last_read: u64,
     /// Where the furthest [read in turn](crate::Store::read_in_turn), a consumer's, has begun in this life.
     pub(crate) furthest_read: u64,
+    /// How many bytes of a large file are still to be read, directly if writes go on, before its mapping is used again.
+    pub(crate) direct_due: u64,
 }
 
 impl Vacant for Reads {
@@ -93,6 +95,7 @@ impl Vacant for Reads {
             may_be_lent: false,
             last_read: 0,
             furthest_read: 0,
+            direct_due: 0,
         } if mapped.is_empty())
     }
 }

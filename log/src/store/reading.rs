@@ -322,14 +322,12 @@ impl<S: Storage> Store<S> {
         self.next_job += 1;
         self.read_clock += 1;
         let clock = self.read_clock;
-        let map_sealed = self.config.map_sealed;
+        let mapped = self.choose_mapping(&job);
         let group = job.group;
         let segment = self
             .segment_of_job(&job)
             .expect("the read begins in this file");
         segment.reads.last_read = clock;
-        let mapped =
-            map_sealed && segment.state == SegmentState::Sealed && !job.passes_through(segment);
         job.note_in(segment);
         let (mapping, file) = (segment.reads.mapping.clone(), segment.file);
         // Whoever seals it later writes by the same id.
@@ -423,7 +421,8 @@ impl<S: Storage> Store<S> {
                     }
                 }
             }
-            (SourceState::Populating(mapping), _) if !is_gone => {
+            (SourceState::Populating(mapping), Output::Populated { from_disk }) if !is_gone => {
+                self.note_populated(&job, from_disk);
                 let (window, start) = (job.window(&mapping), job.position);
                 match self.parse(&mut job, &window, start) {
                     Parsed::Done(found) => return self.finish_read(&job, found),

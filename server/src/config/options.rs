@@ -51,7 +51,7 @@ pub const OPTIONS: &[OptionDoc] = &[
     OptionDoc {
         key: "node.map_sealed",
         text: "Read sealed files through read-only mappings; else with `pread`. The first consumer \
-               of a large file bypasses the page cache either way.",
+               of a large file bypasses the page cache either way; while the node writes, about eight more mostly do.",
     },
     OptionDoc {
         key: "node.replay_bytes_per_second",

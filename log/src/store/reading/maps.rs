@@ -1,13 +1,21 @@
 //! Which reads of sealed files go through mappings, and so through the page cache, and the windows that they ask for.
+//!
+//! What was written directly is not in the page cache, and to bring it there takes two to five times the processor
+//! time of a direct read. That pays only for what is read often. So a large file's first consumer reads it directly;
+//! and while writes go on, which need the processors, it comes in no faster than later ones show that it is wanted.
 
 use std::sync::Arc;
 
 use highwater_record::Buffer;
 
-use super::{Asker, Begin, ReadJob, SourceState, WRITES_GO_ON, to_usize};
-use crate::group::segment::Segment;
+use super::{Asker, Begin, ReadJob, SourceState, WRITES_GO_ON, to_usize, u64_of};
+use crate::group::segment::{Segment, SegmentState};
 use crate::storage::{LARGE_FILE_BYTES, Mapping, Op, Storage};
 use crate::store::Store;
+
+/// Beside writes, so many bytes of a large file are read directly for each that was brought into the page cache.
+/// Three to twenty reads from there save what that has cost (`docs/performance/readers.md`, "The second reader").
+const DIRECT_FOR_EACH: u64 = 7;
 
 /// Keeps a mapping alive as long as anyone holds bytes of it.
 struct MappedFile(Arc<dyn Mapping>);
@@ -19,6 +27,30 @@ impl AsRef<[u8]> for MappedFile {
 }
 
 impl<S: Storage> Store<S> {
+    /// Whether a read that begins now is to go through a mapping. Either way it counts against what is due.
+    pub(super) fn choose_mapping(&mut self, job: &ReadJob) -> bool {
+        let (map_sealed, beside_writes) = (self.config.map_sealed, self.wrote_within(WRITES_GO_ON));
+        let segment = self.segment_of_job(job);
+        let segment = segment.expect("the read begins in this file");
+        if !map_sealed || segment.state != SegmentState::Sealed {
+            return false;
+        }
+        if segment.written_end < LARGE_FILE_BYTES {
+            return true;
+        }
+        let is_due = beside_writes && segment.reads.direct_due > 0;
+        segment.reads.direct_due = segment.reads.direct_due.saturating_sub(u64_of(job.len));
+        !is_due && !job.is_first(segment)
+    }
+
+    pub(super) fn note_populated(&mut self, job: &ReadJob, from_disk: u64) {
+        if self.wrote_within(WRITES_GO_ON)
+            && let Some(segment) = self.segment_of_job(job)
+        {
+            segment.reads.direct_due += DIRECT_FOR_EACH * from_disk;
+        }
+    }
+
     pub(super) fn populate(&self, job: &mut ReadJob, mapping: Arc<dyn Mapping>) -> Op {
         let len = mapping.bytes().len();
         let end = window_end(job, len);
@@ -41,15 +73,12 @@ impl<S: Storage> Store<S> {
 }
 
 impl ReadJob {
-    /// Whether no consumer has come this far in a large file. What was written directly is not in the
-    /// page cache, and to bring it there takes twice the processor time of a direct read, or more. That is
-    /// left to whoever shows that it is wanted again, by beginning further back: the first one repeats its
-    /// last read whenever an answer had no room for that.
-    pub(super) fn passes_through(&self, segment: &Segment) -> bool {
+    /// Whether no consumer has come this far in the file. A later one shows itself by beginning further back: the
+    /// first one repeats its last read whenever an answer had no room for that.
+    fn is_first(&self, segment: &Segment) -> bool {
         let is_repeated =
             self.point == segment.reads.furthest_read && segment.reads.mapping.is_none();
-        segment.written_end >= LARGE_FILE_BYTES
-            && (self.point > segment.reads.furthest_read || is_repeated)
+        self.point > segment.reads.furthest_read || is_repeated
     }
 
     /// Notes how far consumers have come. That a follower has needed a file once does not say that anybody will

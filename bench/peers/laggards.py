@@ -50,6 +50,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--runs", type=int, default=5, help="of the reader; the median counts [5]")
     parser.add_argument("--gigabytes", type=float, default=4, help="how far it is behind [4]")
     parser.add_argument("--partitions", type=int, default=6, help="of the topic that it reads [6]")
+    parser.add_argument("--reader", type=int, choices=(1, 2), default=1, help="2 if another has read that topic before [1]")
+    parser.add_argument("--transport", choices=("tcp", "quic"), default="tcp", help="of the reader and the producer beside it [tcp]")
     parser.add_argument("--rate", type=int, default=5_000, help="records a second beside it [5000]")
     parser.add_argument("--linger-ms", type=float, default=1, help="of their producer; the client's default is 5 [1]")
     parser.add_argument("--binary", type=pathlib.Path, default=ROOT / "target/release/highwater")
@@ -68,8 +70,8 @@ def parse(words: list[str] | None = None) -> argparse.Namespace:
     return options
 
 
-def driver_of(there: HighwaterSite) -> KafkaDriver:
-    return KafkaDriver(there.binary, there, "synced on a quorum", SEGMENT)
+def driver_of(there: HighwaterSite, transport: str = "tcp") -> KafkaDriver:
+    return KafkaDriver(there.binary, there, "synced on a quorum", SEGMENT, there.ca if transport == "quic" else None)
 
 
 def sealed_files(there: HighwaterSite) -> list[pathlib.Path]:
@@ -103,11 +105,14 @@ def reader_far_behind(options: argparse.Namespace) -> dict[str, float]:
     """On nodes of its own each time: pages that a server has mapped cannot be dropped. Reader and producer
     count while both are at work, and no longer."""
     with site(options, NODES) as there, ThreadPoolExecutor() as beside:
-        driver, fill = driver_of(there), Load(RECORD_BYTES, options.partitions, producers=4, warm_up=0, seconds=FILL_S)
+        driver = driver_of(there, options.transport)
+        fill = Load(RECORD_BYTES, options.partitions, producers=4, warm_up=0, seconds=FILL_S)
         driver.prepare("old", fill)
         driver.prepare("live", dataclasses.replace(fill, partitions=6))
         while metric(there.metrics, "produced_bytes_total") < options.gigabytes * 1e9:
             driver.produce("old", fill)
+        if options.reader == 2:
+            driver.consume("old")
         drop_from_cache(there.folder)
         sealed = sealed_files(there)
         disk = disk_rate(sealed)
@@ -115,12 +120,12 @@ def reader_far_behind(options: argparse.Namespace) -> dict[str, float]:
         seconds = options.gigabytes * 1e9 / disk
         live = Load(RECORD_BYTES, 6, 1, LEAD_S, seconds, options.rate, options.linger_ms)
         alone = driver.produce("live", dataclasses.replace(live, warm_up=3))
-        before = read_from_disk(there)
+        before, fetched = read_from_disk(there), metric(there.metrics, "fetched_bytes_total")
         producing = begin_to_produce(beside, driver, live)
         reading, begun = beside.submit(driver.consume, "old"), time.monotonic()
         wait([producing, reading], return_when=FIRST_COMPLETED)
         took = time.monotonic() - begun
-        read = metric(there.metrics, "fetched_bytes_total") / took
+        read = (metric(there.metrics, "fetched_bytes_total") - fetched) / took
         harmed, whole = producing.result(), reading.result()["bytes"]
         for_each = (read_from_disk(there) - before) / whole
         producing = begin_to_produce(beside, driver, live)

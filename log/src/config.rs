@@ -59,8 +59,8 @@ pub struct StoreConfig {
     /// more is read directly either way, except where it was [read in turn](crate::Store::read_in_turn) before.
     /// While writes go on, seven bytes of it are still read directly for each that a mapping takes from the disk.
     pub map_sealed: bool,
-    /// How much may be [read in turn](crate::Store::read_in_turn) in a second however long writes queue,
-    /// in bytes, beside four times what is written.
+    /// How much may be [read in turn](crate::Store::read_in_turn) in a second however long writes queue
+    /// or the store stands still, in bytes, beside four times what is written.
     pub replay_bytes_per_second: u64,
     /// How many bytes are read ahead of all who [read in turn](crate::Store::read_in_turn), together; 0: none. Each
     /// counts for three times what it asks for, and 192 KiB at least, though it may hold three entries of any size.

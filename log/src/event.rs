@@ -163,8 +163,10 @@ pub struct Counters {
     pub mapped_bytes: u64,
     /// Bytes of bodies served by direct reads.
     pub direct_bytes: u64,
-    /// Reads of files that had to take turns, since writes were queueing.
+    /// Reads of files that had to take turns, since writes were queueing or the store had stood still.
     pub spaced_reads: u64,
+    /// How often the store stood still beside writes and fast reads in turn, which slows these down.
+    pub read_stalls: u64,
     /// Reads of files that were begun before anybody had asked for them.
     pub reads_ahead: u64,
     /// How often the last block of a file was read back, for the first write of a group that was idle among many.

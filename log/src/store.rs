@@ -22,6 +22,7 @@ mod room;
 mod scrub;
 mod sealing;
 mod shrinking;
+mod stalls;
 pub(crate) mod tail;
 mod unlinks;
 
@@ -56,6 +57,7 @@ use repair::RepairJob;
 use room::Room;
 use scrub::Scrub;
 use sealing::SealJob;
+use stalls::Stalls;
 use tail::Tail;
 use unlinks::Unlinks;
 
@@ -113,6 +115,7 @@ pub struct Store<S> {
     jobs: BTreeMap<u64, ReadJob>,
     next_job: u64,
     spaced: Spaced<ReadJob>,
+    stalls: Stalls,
     streams: Streams,
     /// Which files are being read: they are closed when the last read of them has ended.
     readers: Readers,
@@ -441,7 +444,7 @@ impl<S: Storage> Store<S> {
     /// something more urgent to do before the submission, which is a system call. Only
     /// [`end_flush`](Store::end_flush) makes sure that it starts.
     pub fn begin_flush(&mut self, now: Duration) {
-        self.now = self.now.max(now);
+        self.move_on_to(now);
         if self.failed {
             return;
         }
@@ -485,7 +488,7 @@ impl<S: Storage> Store<S> {
 
     /// Moves what has happened to `out`.
     pub fn poll(&mut self, now: Duration, out: &mut Vec<Event>) {
-        self.now = self.now.max(now);
+        self.move_on_to(now);
         let mut completions = std::mem::take(&mut self.completions);
         self.storage.poll(&mut completions);
         for completion in completions.drain(..) {
@@ -496,6 +499,11 @@ impl<S: Storage> Store<S> {
         self.completions = completions;
         self.report_persisted();
         out.append(&mut self.events);
+    }
+
+    fn move_on_to(&mut self, now: Duration) {
+        self.look_for_stall(now);
+        self.now = self.now.max(now);
     }
 
     /// When [`flush`](Store::flush) and [`poll`](Store::poll) are due at the latest, if nothing

@@ -367,6 +367,15 @@ fn on_disk(count: usize, size: usize, config: StoreConfig) -> Node<Slow> {
     node
 }
 
+/// With the turns that reads ask for: without those it would be a stall.
+fn rest_for_10_s(node: &mut Node<Slow>) {
+    let end = node.now + Duration::from_secs(10);
+    while node.now < end {
+        node.now = node.store.read_deadline().unwrap_or(end);
+        node.settle();
+    }
+}
+
 fn read_all(node: &mut Node<Slow>, max_bytes: usize) {
     let mut next = 1;
     while next <= node.last(GROUP).index.0 {
@@ -455,8 +464,7 @@ fn mapped_for_each<const CONSUMERS: usize>(
     node.settle();
     seal_all(&mut node);
     beside_writes.map(|beside_writes| {
-        node.now += Duration::from_secs(10);
-        node.settle();
+        rest_for_10_s(&mut node);
         if beside_writes {
             node.append_sized(OTHER, 1, 100);
             node.settle();
@@ -581,6 +589,109 @@ fn a_consumer_waits_for_a_pause_of_the_disk_but_not_for_long() {
         assert_eq!(ticks_until_read(begin, 2 * at_rest), 2 * at_rest);
         assert!(ticks_until_read(begin, u32::MAX) < 6 * at_rest);
     }
+}
+
+const MS: Duration = Duration::from_millis(1);
+
+/// A store whose writes take no time, with 16 MiB in a file.
+fn to_be_stalled(replay_mib: u64) -> Node<Slow> {
+    let config = StoreConfig {
+        replay_bytes_per_second: replay_mib << 20,
+        read_ahead_bytes: 0,
+        ..config()
+    };
+    let mut node = on_disk(16, MIB, config);
+    // What has filled it is forgotten, and so raises no floor.
+    node.now += 100_000 * MS;
+    node
+}
+
+fn write_a_little(node: &mut Node<Slow>) {
+    node.append_sized(OTHER, 1, 100);
+    node.settle();
+}
+
+/// How many entries of a MiB are read in 40 ms, if each takes 1 ms at least.
+fn read_for_40_ms(node: &mut Node<Slow>, by: fn(&mut Node<Slow>)) -> usize {
+    let (end, mut count) = (node.now + 40 * MS, 0);
+    while node.now < end {
+        by(node);
+        let is_read = |event: &Event| matches!(event, Event::ReadDone { .. });
+        let begun = node.now;
+        node.settle();
+        while node.now < begun + MS || !node.events.iter().any(is_read) {
+            node.now += MS / 10;
+            node.settle();
+        }
+        check_read(node, 1);
+        count += 1;
+    }
+    count
+}
+
+fn consumer(node: &mut Node<Slow>) {
+    let read = node.store.read_in_turn(GROUP, Offset::ZERO, MIB, Ticket(1));
+    assert!(matches!(read, Ok(Read::Pending)));
+}
+
+fn follower(node: &mut Node<Slow>) {
+    let read = node.store.read(GROUP, LogIndex(1), MIB, Ticket(1));
+    assert!(matches!(read, Ok(Read::Pending)));
+}
+
+/// What is read in 40 ms behind a stall of 100 ms, of 40 before it.
+fn behind_a_stall(node: &mut Node<Slow>, by: fn(&mut Node<Slow>)) -> usize {
+    assert_eq!(read_for_40_ms(node, by), 40);
+    node.now += 100 * MS;
+    node.settle();
+    read_for_40_ms(node, by)
+}
+
+#[test]
+fn a_stall_beside_writes_halves_what_consumers_read_but_not_for_ever() {
+    let mut node = to_be_stalled(128);
+    write_a_little(&mut node);
+    assert!((20..=26).contains(&behind_a_stall(&mut node, consumer)));
+    assert_eq!(node.store.counters().read_stalls, 1);
+    assert_eq!(read_for_40_ms(&mut node, follower), 40);
+    rest_for_10_s(&mut node);
+    write_a_little(&mut node);
+    assert_eq!(read_for_40_ms(&mut node, consumer), 40);
+    assert_eq!(node.store.counters().read_stalls, 1, "a rest is none");
+}
+
+/// A shard does, where `Node::turn` flushes first.
+#[test]
+fn a_stall_is_seen_by_who_polls_first() {
+    let mut node = to_be_stalled(128);
+    write_a_little(&mut node);
+    read_for_40_ms(&mut node, consumer);
+    node.store.poll(node.now + 6 * MS, &mut node.events);
+    assert_eq!(node.store.counters().read_stalls, 1);
+}
+
+#[test]
+fn a_stall_holds_no_consumer_below_the_floor() {
+    let mut node = to_be_stalled(750);
+    write_a_little(&mut node);
+    assert!((29..=34).contains(&behind_a_stall(&mut node, consumer)));
+}
+
+#[test]
+fn nobody_looks_for_stalls_without_writes_or_without_fast_consumers() {
+    let looks = |replay_mib, writes, by| {
+        let mut node = to_be_stalled(replay_mib);
+        if writes {
+            write_a_little(&mut node);
+        }
+        behind_a_stall(&mut node, by);
+        let is_due = node.store.read_deadline() == Some(node.now + 2 * MS);
+        (is_due, node.store.counters().read_stalls)
+    };
+    assert_eq!(looks(128, true, consumer), (true, 1));
+    assert_eq!(looks(128, false, consumer), (false, 0));
+    assert_eq!(looks(128, true, follower), (false, 0));
+    assert_eq!(looks(2_000, true, consumer), (false, 0));
 }
 
 #[test]

@@ -137,8 +137,10 @@ node_counters! {
     counter mapped_bytes;
     /// Bytes of entries served by direct reads.
     counter direct_bytes;
-    /// Consumers' reads of files that had to take turns, since writes were queueing.
+    /// Consumers' reads of files that had to take turns, since writes were queueing or a shard had stood still.
     counter spaced_reads;
+    /// How often a shard stood still beside writes and fast consumers of files, which slows these down.
+    counter read_stalls;
     /// Reads of files that were begun before a consumer had asked for them.
     counter reads_ahead;
     /// How often the last block of a log file was read back, for the first write of a group that was idle among many.
@@ -363,6 +365,7 @@ impl NodeCounters {
         self.mapped_bytes += log.mapped_bytes;
         self.direct_bytes += log.direct_bytes;
         self.spaced_reads += log.spaced_reads;
+        self.read_stalls += log.read_stalls;
         self.reads_ahead += log.reads_ahead;
         self.files_begun += log.files_begun;
         self.last_block_reads += log.last_block_reads;

@@ -191,6 +191,7 @@ pub const POSSIBLE: &[&str] = &[
     "a produce meets no leader",
     "a producer is forgotten",
     "a producer gets no id yet",
+    "a stall slows readers down",
     "the scrubber finds rot",
     "the scrubber has seen all files",
 ];

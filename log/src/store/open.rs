@@ -13,6 +13,7 @@ use super::pace::Spaced;
 use super::readers::Readers;
 use super::reading::Streams;
 use super::scrub::Scrub;
+use super::stalls::Stalls;
 use super::tail::Tail;
 use super::unlinks::Unlinks;
 use super::{Recovered, Room, Store};
@@ -138,6 +139,7 @@ impl<S: Storage> Store<S> {
             jobs: BTreeMap::new(),
             next_job: 0,
             spaced: Spaced::new(),
+            stalls: Stalls::default(),
             streams: Streams::default(),
             readers: Readers::default(),
             bookmarks: Bookmarks::default(),

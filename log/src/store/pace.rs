@@ -84,19 +84,20 @@ impl WriteTimes {
         self.fastest[0].min(self.fastest[1])
     }
 
-    /// How far apart reads of a [piece](PIECE_BYTES) each are to begin. The rates are bytes a second:
-    /// what may be read in any case, and what is written.
-    pub(super) fn spacing(
-        &self,
-        under_way: UnderWay,
-        read_rate_min: u64,
-        write_rate: u64,
-    ) -> Duration {
-        let too_long = self.mean.saturating_sub(self.fastest() * TOLERATED);
-        let rate = read_rate_min.saturating_add(write_rate.saturating_mul(READ_FOR_EACH));
-        let most = Duration::from_micros(PIECE_BYTES as u64 * 1_000_000 / rate.max(1));
-        (too_long * under_way.gain()).min(most)
+    /// How far apart writes would have reads of a [piece](PIECE_BYTES) each begin.
+    pub(super) fn spacing(&self, under_way: UnderWay) -> Duration {
+        self.mean.saturating_sub(self.fastest() * TOLERATED) * under_way.gain()
     }
+}
+
+/// Below which rate reads are never held. All are bytes a second: what may be read in any case, and what is written.
+pub(super) const fn read_rate_min(replay_rate: u64, write_rate: u64) -> u64 {
+    replay_rate.saturating_add(write_rate.saturating_mul(READ_FOR_EACH))
+}
+
+/// How far apart [pieces](PIECE_BYTES) are at so many bytes a second.
+pub(super) fn spacing_at(rate: u64) -> Duration {
+    Duration::from_micros(PIECE_BYTES as u64 * 1_000_000 / rate.max(1))
 }
 
 /// Reads that wait for their turn, with their lengths: no more than their owner lets be under way.
@@ -163,7 +164,7 @@ mod tests {
 
     #[test]
     fn reads_are_spaced_by_how_long_writes_queue_not_by_how_slow_the_disk_is() {
-        let spacing = |writes: &[_]| after(writes).spacing(UnderWay::Nothing, 0, 0);
+        let spacing = |writes: &[_]| after(writes).spacing(UnderWay::Nothing);
         assert_eq!(spacing(&[(100, 10 * MS)]), Duration::ZERO);
         let little = spacing(&[(1, MS), (300, 4 * MS)]);
         let much = spacing(&[(1, MS), (300, 6 * MS)]);
@@ -176,12 +177,10 @@ mod tests {
 
     #[test]
     fn however_slow_writes_are_readers_are_faster() {
-        let times = after(&[(1, MS), (20, 100 * MS)]);
-        for under_way in [UnderWay::Nothing, UnderWay::ReadsOrWrites] {
-            assert_eq!(times.spacing(under_way, 100 * MIB, 0), 10 * MS);
-            assert_eq!(times.spacing(under_way, 100 * MIB, 100 * MIB), 2 * MS);
-            assert_eq!(times.spacing(under_way, u64::MAX, u64::MAX), Duration::ZERO);
-        }
+        let most = |replay, written| spacing_at(read_rate_min(replay, written));
+        assert_eq!(most(100 * MIB, 0), 10 * MS);
+        assert_eq!(most(100 * MIB, 100 * MIB), 2 * MS);
+        assert_eq!(most(u64::MAX, u64::MAX), Duration::ZERO);
     }
 
     #[test]

@@ -13,7 +13,8 @@ use std::time::Duration;
 use highwater_record::{Buffer, Offset};
 
 use super::bookmarks::{Bookmark, LastRead, Name};
-use super::pace::{PIECE_BYTES, UnderWay};
+use super::pace::{self, PIECE_BYTES, UnderWay};
+use super::stalls::LOOK_INTERVAL;
 use super::{Action, Store};
 use crate::alarm::{Alarm, Damage};
 use crate::entry::Entry;
@@ -125,7 +126,8 @@ impl<S: Storage> Store<S> {
     }
 
     /// As [`read`](Store::read), from the entry that holds an offset, and for those whom no write waits for.
-    /// While writes queue, what lies in files comes in smaller pieces and later, down to
+    /// While writes queue, and beside writes after the store was polled milliseconds too late, what lies in files comes
+    /// in smaller pieces and later, down to
     /// [`replay_bytes_per_second`](crate::StoreConfig::replay_bytes_per_second): time has to pass, as
     /// [`next_deadline`](Store::next_deadline) says. Of one who soon goes on where it has stopped, files are
     /// [read ahead](crate::StoreConfig::read_ahead_bytes).
@@ -244,21 +246,42 @@ impl<S: Storage> Store<S> {
         if !self.wrote_within(WRITES_GO_ON) {
             return Duration::ZERO;
         }
-        let least = self.config.replay_bytes_per_second;
-        let written = self.write_rate.at(self.now);
         let under_way = match self.writes_in_flight == 0 && self.jobs.is_empty() {
             true => UnderWay::Nothing,
             false => UnderWay::ReadsOrWrites,
         };
-        let disk = self.commons.disk();
-        disk.write_times.spacing(under_way, least, written)
+        let for_writes = self.commons.disk().write_times.spacing(under_way);
+        let for_stalls = self.stalls.limit(self.now).map(pace::spacing_at);
+        let most = pace::spacing_at(self.read_rate_min());
+        for_writes.max(for_stalls.unwrap_or_default()).min(most)
     }
 
-    /// When the next [read in turn](Store::read_in_turn) is due, if one waits. It is part of
-    /// [`next_deadline`](Store::next_deadline): that part which slows consumers if it is put off.
+    fn read_rate_min(&self) -> u64 {
+        let written = self.write_rate.at(self.now);
+        pace::read_rate_min(self.config.replay_bytes_per_second, written)
+    }
+
+    /// Only while consumers could be slowed down, and somebody writes who would gain by it.
+    fn looks_for_stalls(&self) -> bool {
+        let rate = self.stalls.read_rate(self.now);
+        rate > 0 && rate > self.read_rate_min() && self.wrote_within(WRITES_GO_ON)
+    }
+
+    /// Before the store's time moves on to `now`.
+    pub(super) fn look_for_stall(&mut self, now: Duration) {
+        if self.looks_for_stalls() && self.stalls.note_poll(self.now, now) {
+            self.counters.read_stalls += 1;
+        }
+    }
+
+    /// When the next [read in turn](Store::read_in_turn) is due, if one waits, and within 2 ms while those are fast
+    /// beside writes. It is part of [`next_deadline`](Store::next_deadline): that part which slows consumers if it is
+    /// put off.
     #[must_use]
     pub fn read_deadline(&self) -> Option<Duration> {
-        (!self.spaced.is_empty()).then(|| self.spaced.free_at(self.read_spacing()))
+        let read = (!self.spaced.is_empty()).then(|| self.spaced.free_at(self.read_spacing()));
+        let look = self.looks_for_stalls().then(|| self.now + LOOK_INTERVAL);
+        read.into_iter().chain(look).min()
     }
 
     /// Begins the reads whose turn has come. They have kept no file from going meanwhile.
@@ -320,6 +343,9 @@ impl<S: Storage> Store<S> {
     fn start_read(&mut self, mut job: ReadJob) {
         let id = self.next_job;
         self.next_job += 1;
+        if matches!(job.begin, Begin::InTurn) {
+            self.stalls.note_read(self.now, u64_of(job.len));
+        }
         self.read_clock += 1;
         let clock = self.read_clock;
         let mapped = self.choose_mapping(&job);

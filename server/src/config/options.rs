@@ -55,7 +55,8 @@ pub const OPTIONS: &[OptionDoc] = &[
     },
     OptionDoc {
         key: "node.replay_bytes_per_second",
-        text: "Consumers that read from files are slowed down while writes queue, but not below so \
+        text: "Consumers that read from files are slowed down while writes queue, or when a \
+               node that writes runs out of processor time and is stopped, but not below so \
                many bytes a second and shard, plus four times what it writes. Less favours \
                producers' latency; with more than the disk can read they hardly wait.",
     },

@@ -295,6 +295,7 @@ impl World {
             reached.add("a read is served from memory", log.cache_bytes.min(1));
             reached.add("a read is served from the disk", log.direct_bytes.min(1));
             reached.add("a read gives way to writes", log.spaced_reads.min(1));
+            reached.add("a stall slows readers down", log.read_stalls.min(1));
             reached.add("a file is read ahead", log.reads_ahead.min(1));
             let many = log.entries_per_write_max > 1;
             reached.add("several entries are in one write", u64::from(many));

@@ -248,6 +248,12 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.store.has_unflushed() && self.outputs.iter().any(is_frame)
     }
 
+    /// Whether the node has written entries of late, so that more are expected ([`Store::writes_go_on`]).
+    #[must_use]
+    pub fn writes_go_on(&self) -> bool {
+        self.store.writes_go_on()
+    }
+
     /// Starts the reads and writes of the turn that has [begun](Self::begin_turn).
     pub fn end_turn(&mut self) {
         self.store.end_flush();

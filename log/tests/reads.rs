@@ -611,6 +611,17 @@ fn write_a_little(node: &mut Node<Slow>) {
     node.settle();
 }
 
+#[test]
+fn writes_go_on_for_a_second_after_the_last() {
+    let mut node = to_be_stalled(128);
+    write_a_little(&mut node);
+    for (later, expected) in [(900 * MS, true), (200 * MS, false)] {
+        node.now += later;
+        node.settle();
+        assert_eq!(node.store.writes_go_on(), expected);
+    }
+}
+
 /// How many entries of a MiB are read in 40 ms, if each takes 1 ms at least.
 fn read_for_40_ms(node: &mut Node<Slow>, by: fn(&mut Node<Slow>)) -> usize {
     let (end, mut count) = (node.now + 40 * MS, 0);

@@ -8,7 +8,8 @@
 //! that does not read holds up no other.
 //!
 //! The scheduler leaves a processor to whoever has it, for a millisecond or more, also when a shard wakes up there.
-//! So the thread writes in short steps, and between them lets those go first who wait ([`Yields`]).
+//! So while the node writes its logs, the thread sends in short steps, and between them lets those go first who wait
+//! ([`Yields`]). At other times that would only cost processor time.
 //!
 //! Batches of mapped files are not copied at all, unless they are tiny: the socket borrows their pages ([`Lender`]).
 
@@ -35,7 +36,7 @@ const BULK_BYTES: usize = 256 << 10;
 /// holds at most by Linux's default (`tcp_wmem`, tcp(7)).
 const TURN_BYTES: usize = 4 << 20;
 
-/// The most that one system call writes, in about 0.1 ms.
+/// The most that one system call sends while writes go on, in about 0.1 ms.
 const STEP_BYTES: usize = 256 << 10;
 
 /// A shard seldom keeps a processor for longer, unless it is busy all the time.
@@ -59,6 +60,7 @@ pub(crate) struct BulkSender {
 struct Job {
     socket: Arc<OwnedWriteHalf>,
     unsent: Unsent,
+    in_steps: bool,
     left: oneshot::Sender<io::Result<Unsent>>,
 }
 
@@ -107,10 +109,16 @@ impl BulkSender {
         })
     }
 
-    pub(crate) fn writer(&self, socket: OwnedWriteHalf) -> Writer<'_> {
+    /// `writes_go_on` is asked each time that the thread is given something to send.
+    pub(crate) fn writer<'a>(
+        &'a self,
+        socket: OwnedWriteHalf,
+        writes_go_on: &'a dyn Fn() -> bool,
+    ) -> Writer<'a> {
         Writer {
             socket: Arc::new(socket),
             jobs: &self.jobs,
+            writes_go_on,
         }
     }
 }
@@ -119,20 +127,25 @@ impl BulkSender {
 fn work(waiting: mpsc::Receiver<Job>, mut lender: Lender, mut after_step: impl FnMut()) {
     for job in waiting {
         let socket: &TcpStream = (*job.socket).as_ref();
-        let left = fill(job.unsent, |chunks| {
-            let written = socket.try_io(Interest::WRITABLE, || lender.write(socket, chunks));
-            written.inspect(|_| after_step())
-        });
+        let mut write = |chunks: &[IoSlice<'_>]| {
+            socket.try_io(Interest::WRITABLE, || lender.write(socket, chunks))
+        };
+        let left = match job.in_steps {
+            true => fill(job.unsent, STEP_BYTES, |chunks| {
+                write(chunks).inspect(|_| after_step())
+            }),
+            false => fill(job.unsent, TURN_BYTES, write),
+        };
         // The connection may have ended.
         let _ = job.left.send(left);
     }
 }
 
 /// The sending side of a client's connection.
-#[derive(Debug)]
 pub(crate) struct Writer<'a> {
     socket: Arc<OwnedWriteHalf>,
     jobs: &'a mpsc::Sender<Job>,
+    writes_go_on: &'a dyn Fn() -> bool,
 }
 
 impl Writer<'_> {
@@ -143,6 +156,7 @@ impl Writer<'_> {
         let _ = self.jobs.send(Job {
             socket,
             unsent,
+            in_steps: (self.writes_go_on)(),
             left,
         });
         told.await
@@ -159,7 +173,9 @@ impl PieceWrite for Writer<'_> {
         while unsent.len() > behind_piece {
             self.socket.writable().await?;
             unsent = match unsent.len() < BULK_BYTES {
-                true => fill(unsent, |chunks| self.socket.try_write_vectored(chunks))?,
+                true => fill(unsent, BULK_BYTES, |chunks| {
+                    self.socket.try_write_vectored(chunks)
+                })?,
                 false => self.fill_beside(unsent).await?,
             };
         }
@@ -167,14 +183,15 @@ impl PieceWrite for Writer<'_> {
     }
 }
 
-/// Writes what a socket has room for, a [turn](TURN_BYTES) of it, and gives the rest.
+/// Writes what a socket has room for, a [turn](TURN_BYTES) of it, at most `call_bytes` at a time, and gives the rest.
 fn fill(
     mut unsent: Unsent,
+    call_bytes: usize,
     mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
 ) -> io::Result<Unsent> {
     let mut bytes = 0;
     while !unsent.is_empty() && bytes < TURN_BYTES {
-        let written = match write(&unsent.slices(STEP_BYTES)) {
+        let written = match write(&unsent.slices(call_bytes)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
             written => written?,
         };
@@ -211,7 +228,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap());
         let (client, served) = tokio::try_join!(client, listener.accept()).unwrap();
-        (sender.writer(served.0.into_split().1), client)
+        (sender.writer(served.0.into_split().1, &|| true), client)
     }
 
     /// More than any socket holds.
@@ -219,8 +236,10 @@ mod tests {
         vec![Bytes::from(vec![0; 1 << 20]); 1 << 10]
     }
 
-    async fn check_arrives(sender: &BulkSender, chunks: Vec<Bytes>) {
+    async fn check_arrives(sender: &BulkSender, chunks: Vec<Bytes>, writes_go_on: bool) {
+        let writes_go_on = || writes_go_on;
         let (mut writer, mut client) = connection(sender).await;
+        writer.writes_go_on = &writes_go_on;
         let (whole, mut read) = (chunks.concat(), Vec::new());
         let write = async move { writer.write_all(chunks).await };
         tokio::try_join!(write, client.read_to_end(&mut read)).unwrap();
@@ -234,7 +253,7 @@ mod tests {
         let chunks = (0..=255).map(|byte| Bytes::from(vec![byte; usize::from(byte) * 701]));
         tokio::select! {
             ended = stuck.write_all(endless()) => panic!("{ended:?}"),
-            () = check_arrives(&sender, chunks.collect()) => {}
+            () = check_arrives(&sender, chunks.collect(), true) => {}
         }
     }
 
@@ -269,12 +288,15 @@ mod tests {
 
     #[test]
     fn a_socket_that_is_never_full_leaves_the_thread_to_others() {
-        let left = fill(Unsent::new(endless()), |chunks| Ok(chunks[0].len())).unwrap();
+        let left = fill(Unsent::new(endless()), STEP_BYTES, |chunks| {
+            Ok(chunks[0].len())
+        })
+        .unwrap();
         assert_eq!(Unsent::new(endless()).len() - left.len(), TURN_BYTES);
     }
 
     #[tokio::test]
-    async fn others_may_go_first_after_each_step_of_an_answer() {
+    async fn others_may_go_first_after_each_step_of_an_answer_while_writes_go_on() {
         let ((jobs, waiting), (step, steps)) = (mpsc::channel(), mpsc::channel());
         let lender = Lender::new(MappedFiles::default());
         let thread = thread::spawn(move || work(waiting, lender, || step.send(()).unwrap()));
@@ -282,7 +304,10 @@ mod tests {
             jobs,
             _thread: Joined(Some(thread)),
         };
-        check_arrives(&sender, vec![vec![1; 256 * STEP_BYTES].into()]).await;
+        let answer = vec![Bytes::from(vec![1; 256 * STEP_BYTES])];
+        check_arrives(&sender, answer.clone(), false).await;
+        assert_eq!(steps.try_iter().count(), 0);
+        check_arrives(&sender, answer, true).await;
         // The last few bytes may be written without the thread.
         assert!(steps.try_iter().count() >= 255);
     }
@@ -360,7 +385,10 @@ mod tests {
             let batch = file.slice(number * 70_001..).slice(..number * 3_001);
             [batch.clone(), batch, vec![7; number % 3 * 40_000].into()]
         });
-        check_arrives(&sender.unwrap(), chunks.collect()).await;
+        let (sender, chunks) = (sender.unwrap(), chunks.collect::<Vec<_>>());
+        for writes_go_on in [false, true] {
+            check_arrives(&sender, chunks.clone(), writes_go_on).await;
+        }
     }
 
     /// Shown by what never happens to a sealed file: it is changed while the socket has its bytes.
@@ -415,7 +443,7 @@ mod tests {
             jobs: mpsc::channel().0,
             _thread: Joined(None),
         };
-        check_arrives(&without, vec![vec![1; BULK_BYTES - 1].into()]).await;
+        check_arrives(&without, vec![vec![1; BULK_BYTES - 1].into()], true).await;
         let (mut writer, _client) = connection(&without).await;
         let large = writer.write_all(vec![vec![1; BULK_BYTES].into()]);
         assert_eq!(large.await.unwrap_err().kind(), io::ErrorKind::Other);

@@ -191,7 +191,8 @@ impl<S: Storage + 'static> Thread<S> {
         tokio::task::spawn_local(async move {
             let terms = self.terms.clone();
             let (read, write) = stream.into_split();
-            let halves = (read, self.bulk.writer(write));
+            let writes_go_on = || self.shard.borrow().writes_go_on();
+            let halves = (read, self.bulk.writer(write, &writes_go_on));
             serve(&*self, &self.clients, terms, halves, from).await;
             drop(permit);
         });

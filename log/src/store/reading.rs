@@ -243,7 +243,7 @@ impl<S: Storage> Store<S> {
     }
 
     fn read_spacing(&self) -> Duration {
-        if !self.wrote_within(WRITES_GO_ON) {
+        if !self.writes_go_on() {
             return Duration::ZERO;
         }
         let under_way = match self.writes_in_flight == 0 && self.jobs.is_empty() {
@@ -264,7 +264,7 @@ impl<S: Storage> Store<S> {
     /// Only while consumers could be slowed down, and somebody writes who would gain by it.
     fn looks_for_stalls(&self) -> bool {
         let rate = self.stalls.read_rate(self.now);
-        rate > 0 && rate > self.read_rate_min() && self.wrote_within(WRITES_GO_ON)
+        rate > 0 && rate > self.read_rate_min() && self.writes_go_on()
     }
 
     /// Before the store's time moves on to `now`.
@@ -378,9 +378,12 @@ impl<S: Storage> Store<S> {
         self.submit(Action::Read(id), op);
     }
 
-    fn wrote_within(&self, time: Duration) -> bool {
+    /// Whether a store of this node has begun to write entries within the second before this one's last turn.
+    /// Another write is expected then, and what is done for consumers should give way to it.
+    #[must_use]
+    pub fn writes_go_on(&self) -> bool {
         let wrote_at = self.commons.disk().wrote_at;
-        wrote_at.is_some_and(|at| self.now < at + time)
+        wrote_at.is_some_and(|at| self.now < at + WRITES_GO_ON)
     }
 
     fn segment_of_job(&mut self, job: &ReadJob) -> Option<&mut Segment> {

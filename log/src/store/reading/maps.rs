@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use highwater_record::Buffer;
 
-use super::{Asker, Begin, ReadJob, SourceState, WRITES_GO_ON, to_usize, u64_of};
+use super::{Asker, Begin, ReadJob, SourceState, to_usize, u64_of};
 use crate::group::segment::{Segment, SegmentState};
 use crate::storage::{LARGE_FILE_BYTES, Mapping, Op, Storage};
 use crate::store::Store;
@@ -29,7 +29,7 @@ impl AsRef<[u8]> for MappedFile {
 impl<S: Storage> Store<S> {
     /// Whether a read that begins now is to go through a mapping. Either way it counts against what is due.
     pub(super) fn choose_mapping(&mut self, job: &ReadJob) -> bool {
-        let (map_sealed, beside_writes) = (self.config.map_sealed, self.wrote_within(WRITES_GO_ON));
+        let (map_sealed, beside_writes) = (self.config.map_sealed, self.writes_go_on());
         let segment = self.segment_of_job(job);
         let segment = segment.expect("the read begins in this file");
         if !map_sealed || segment.state != SegmentState::Sealed {
@@ -44,7 +44,7 @@ impl<S: Storage> Store<S> {
     }
 
     pub(super) fn note_populated(&mut self, job: &ReadJob, from_disk: u64) {
-        if self.wrote_within(WRITES_GO_ON)
+        if self.writes_go_on()
             && let Some(segment) = self.segment_of_job(job)
         {
             segment.reads.direct_due += DIRECT_FOR_EACH * from_disk;
@@ -60,7 +60,7 @@ impl<S: Storage> Store<S> {
             mapping,
             offset,
             len: end - offset,
-            beside_writes: self.wrote_within(WRITES_GO_ON),
+            beside_writes: self.writes_go_on(),
         }
     }
 

@@ -127,17 +127,27 @@ impl BulkSender {
 fn work(waiting: mpsc::Receiver<Job>, mut lender: Lender, mut after_step: impl FnMut()) {
     for job in waiting {
         let socket: &TcpStream = (*job.socket).as_ref();
-        let mut write = |chunks: &[IoSlice<'_>]| {
+        let write = |chunks: &[IoSlice<'_>]| {
             socket.try_io(Interest::WRITABLE, || lender.write(socket, chunks))
         };
-        let left = match job.in_steps {
-            true => fill(job.unsent, STEP_BYTES, |chunks| {
-                write(chunks).inspect(|_| after_step())
-            }),
-            false => fill(job.unsent, TURN_BYTES, write),
-        };
+        let left = turn(job.unsent, job.in_steps, write, &mut after_step);
         // The connection may have ended.
         let _ = job.left.send(left);
+    }
+}
+
+/// One connection's turn at the thread. Gives what is left.
+fn turn(
+    unsent: Unsent,
+    in_steps: bool,
+    mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+    mut after_step: impl FnMut(),
+) -> io::Result<Unsent> {
+    match in_steps {
+        true => fill(unsent, STEP_BYTES, |chunks| {
+            write(chunks).inspect(|_| after_step())
+        }),
+        false => fill(unsent, TURN_BYTES, write),
     }
 }
 
@@ -286,13 +296,27 @@ mod tests {
         assert_eq!(left_of_three_pieces(3 * PIECE_BYTES).await, 0);
     }
 
+    /// The bytes of each system call in a turn, where the socket is never full.
+    fn calls_of_a_turn(in_steps: bool) -> Vec<usize> {
+        let mut calls = Vec::new();
+        let write = |chunks: &[IoSlice<'_>]| {
+            let bytes = chunks.iter().map(|chunk| chunk.len()).sum();
+            calls.push(bytes);
+            Ok(bytes)
+        };
+        let left = turn(Unsent::new(endless()), in_steps, write, || {}).unwrap();
+        assert_eq!(Unsent::new(endless()).len() - left.len(), TURN_BYTES);
+        calls
+    }
+
     #[test]
     fn a_socket_that_is_never_full_leaves_the_thread_to_others() {
-        let left = fill(Unsent::new(endless()), STEP_BYTES, |chunks| {
-            Ok(chunks[0].len())
-        })
-        .unwrap();
-        assert_eq!(Unsent::new(endless()).len() - left.len(), TURN_BYTES);
+        assert_eq!(calls_of_a_turn(true), [STEP_BYTES; TURN_BYTES / STEP_BYTES]);
+    }
+
+    #[test]
+    fn a_turn_is_one_system_call_while_nobody_writes() {
+        assert_eq!(calls_of_a_turn(false), [TURN_BYTES]);
     }
 
     #[tokio::test]

@@ -49,7 +49,7 @@ impl Partition {
             }
             Op::WatchTail(_) => Ok(Outcome::Moved),
             Op::WatchIndex { above } => {
-                if self.raft.commit_index() > above {
+                if self.positions.committed() > above {
                     Ok(Outcome::Moved)
                 } else {
                     match self.pending.waiting.indexes.watch(above, origin) {

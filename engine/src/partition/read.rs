@@ -297,6 +297,9 @@ impl Partition {
 }
 
 /// Reading committed entries.
+///
+/// What is committed goes by the positions, which move with the log. Consensus is ahead of both from a message to the
+/// next [step](Partition::step): it may have committed an entry in whose place the log still has another.
 impl Partition {
     pub(super) fn read_entries<S: Storage>(
         &mut self,
@@ -306,7 +309,7 @@ impl Partition {
         max_bytes: usize,
         attempt: u8,
     ) {
-        if from > self.raft.commit_index() {
+        if from > self.positions.committed() {
             let nothing = self.entries_done(Vec::new());
             return env.effects.done.push((origin, Ok(nothing)));
         }
@@ -334,7 +337,7 @@ impl Partition {
     }
 
     fn entries_done(&self, entries: Vec<Entry>) -> Outcome {
-        let commit_index = self.raft.commit_index();
+        let commit_index = self.positions.committed();
         let commit = positions::index_to_log(commit_index);
         let committed = entries
             .into_iter()

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use highwater_consensus::LogIndex;
-use highwater_record::Offset;
+use highwater_record::{Buffer, Offset};
 
 use super::cluster::{Cluster, batch};
-use super::{fetch, list, produce};
+use super::{SECOND, fetch, list, produce};
 use crate::ops::{Fetch, Fetched, OffsetSpec, Op, OpError, Outcome, ReadFrom};
 
 /// A node with eight batches of one size, all on disk only. Gives the size too.
@@ -173,4 +173,38 @@ fn a_tail_is_watched_until_a_fetch_would_tell_anything_else() {
         let late = cluster.submit(1, watch);
         assert!(cluster.answer(late).is_some(), "{number}");
     }
+}
+
+/// Consensus knows of a commit as soon as it has the append. The log is cut later in that turn.
+#[test]
+fn an_entry_that_is_replaced_in_this_turn_is_not_read_as_committed() {
+    let propose = |text: &str| Op::Propose {
+        body: Buffer::from(text.as_bytes().to_vec()),
+    };
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.cut(1);
+    cluster.submit(1, propose("lost"));
+    cluster.run(5 * SECOND);
+    let leader = if cluster.status(2).is_leader { 2 } else { 3 };
+    cluster.ask(leader, propose("kept"));
+    let (from, commit) = (LogIndex(1), cluster.status(leader).commit_index);
+    assert_eq!(cluster.status(1).last_index, LogIndex(2), "it has its own");
+
+    cluster.mend(1);
+    let mut asked = Vec::new();
+    while cluster.status(1).commit_index < commit {
+        assert!(asked.len() < 1_000, "it does not catch up");
+        let max_bytes = 1 << 20;
+        asked.push(cluster.push(1, Op::ReadEntries { from, max_bytes }));
+        cluster.round_after(SECOND / 100);
+    }
+    cluster.run(SECOND);
+    for ticket in asked {
+        let Some(Ok(Outcome::Entries { entries, .. })) = cluster.answer(ticket) else {
+            panic!("a read fails");
+        };
+        assert!(entries.iter().all(|it| *it.body != *b"lost"), "{entries:?}");
+    }
+    assert_eq!(cluster.owner_entries(1), ["kept"]);
 }

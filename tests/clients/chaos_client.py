@@ -15,6 +15,7 @@ machine share, partitions are numbers of the list that it was given:
 
 import argparse
 import collections
+import contextlib
 import logging
 import random
 import re
@@ -99,20 +100,30 @@ class Librdkafka:
         def delivered(error, message):
             done(None if error else message.offset())
 
-        while True:
-            try:
-                return self.kafka.produce(topic, data, key, partition, on_delivery=delivered)
-            except BufferError:
-                self.kafka.poll(0.1)
-            except self.gave_up as why:
-                self.kafka.poll(1)
-                raise SystemExit("\n".join([*self.epochs.last, f"{why}"])) from why
+        with self.last_words():
+            while True:
+                try:
+                    return self.kafka.produce(topic, data, key, partition, on_delivery=delivered)
+                except BufferError:
+                    self.kafka.poll(0.1)
 
     def tick(self) -> None:
-        self.kafka.poll(0)
+        with self.last_words():
+            self.kafka.poll(0)
 
     def finish(self) -> None:
-        self.kafka.flush(DELIVERY_TIMEOUT_MS / 1_000 + 30)
+        with self.last_words():
+            self.kafka.flush(DELIVERY_TIMEOUT_MS / 1_000 + 30)
+
+    @contextlib.contextmanager
+    def last_words(self):
+        """Ends the program with the producer's log if it gives up. Any call may say so, also the poll for that log."""
+        try:
+            yield
+        except self.gave_up as why:
+            with contextlib.suppress(self.gave_up):
+                self.kafka.poll(1)
+            raise SystemExit("\n".join([*self.epochs.last, f"{why}"])) from why
 
     def consumer(self, partitions, retention):
         from confluent_kafka import Consumer, TopicPartition

@@ -270,6 +270,13 @@ impl ProducerStates {
         self.len() == 0
     }
 
+    /// Whether a producer that is not known may have written here all the same. It is a guess, on which
+    /// nothing rests but how a batch is refused: no snapshot says who was forgotten, but age leaves a partition
+    /// [`PRODUCERS_PER_PARTITION_KEPT`] producers, and want of room leaves its shard nearly full.
+    pub(crate) fn may_have_forgotten(&self) -> bool {
+        self.len() >= self.kept || self.count.get() > self.count.limit / 2
+    }
+
     pub(crate) fn last_batch_of(&self, id: i64) -> Option<&RememberedBatch> {
         self.producers.get(id).map(Producer::last)
     }

@@ -63,6 +63,8 @@ use preferred::GivingBack;
 use producers::Producers;
 use room::Refusals;
 use spare::Round;
+#[cfg(test)]
+pub(crate) use succession::STRANGERS_MAX;
 use succession::Succession;
 
 /// Who asked for an operation, and what they call it.

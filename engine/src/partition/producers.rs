@@ -155,6 +155,11 @@ impl Producers {
         last.map(|it| it.base_offset)
     }
 
+    /// See [`ProducerStates::may_have_forgotten`].
+    pub(super) fn may_have_forgotten(&mut self) -> bool {
+        self.is_incomplete() || self.states.open().appended.may_have_forgotten()
+    }
+
     /// A batch is appended at `index`.
     pub(crate) fn append(
         &mut self,

@@ -252,6 +252,16 @@ fn a_partition_with_few_producers_keeps_them_however_many_others_have() {
 }
 
 #[test]
+fn a_partition_may_have_forgotten_while_its_shard_is_crowded() {
+    let count = ProducerCount::new(16);
+    let mut states = written(&count, 0..8);
+    assert!(!states.may_have_forgotten());
+    let mut others = written(&count, 8..100);
+    count.make_room(vec![&mut states, &mut others]);
+    assert!(states.len() < 8 && states.may_have_forgotten());
+}
+
+#[test]
 fn golden_snapshot() {
     let mut log = Log::new();
     log.produce_at(facts(0x0102, 3, 0, 2), 0x0a0b_0c0d).unwrap();

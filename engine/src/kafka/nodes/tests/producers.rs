@@ -1,6 +1,8 @@
 //! Idempotent producers, as a client sees them.
 
 use super::*;
+use crate::partition::STRANGERS_MAX;
+use crate::producer_state::PRODUCERS_PER_PARTITION_KEPT;
 
 fn idempotent(time: i64, value: &str, id: i64, sequence: i32) -> Bytes {
     let producer = ProducerStamp {
@@ -43,6 +45,14 @@ fn what_is_behind_a_refused_batch_is_refused_alike_until_that_comes_again() {
     assert_eq!(code, ErrorCode::OutOfOrderSequenceNumber);
 }
 
+/// A connection to the leader that this node names.
+fn leader_by(nodes: &mut Nodes, node: u32) -> Client {
+    let client = nodes.connect(node, 0);
+    let answer = nodes.ask(client, &metadata(&["t"]), 12);
+    let leader = answer.topics[0].partitions[0].leader_id.0;
+    nodes.connect(u32::try_from(leader).unwrap(), 0)
+}
+
 /// Three nodes, of which the one that has appended a producer's first batch is dead.
 struct Succession {
     nodes: Nodes,
@@ -53,27 +63,28 @@ struct Succession {
 
 impl Succession {
     fn new() -> Succession {
+        let mut it = Succession::at_the_first_leader();
+        let first = it.client.node;
+        it.nodes.kill(first);
+        it.nodes.run_for(Duration::from_secs(10));
+        it.client = leader_by(&mut it.nodes, first.0 % 3 + 1);
+        it
+    }
+
+    /// Before that node dies.
+    fn at_the_first_leader() -> Succession {
         let mut nodes = Nodes::new(Shape {
             nodes: 3,
             shards: 1,
             auto_create: true,
         });
-        let leader_for = |nodes: &mut Nodes, node: u32| {
-            let client = nodes.connect(node, 0);
-            let answer = nodes.ask(client, &metadata(&["t"]), 12);
-            u32::try_from(answer.topics[0].partitions[0].leader_id.0).ok()
-        };
-        let first = leader_for(&mut nodes, 1).unwrap();
-        let client = nodes.connect(first, 0);
+        let client = leader_by(&mut nodes, 1);
         let producer = nodes.ask(client, &init_producer_id(), 4).producer_id.0;
         let records = idempotent(nodes.wall_ms(), "0", producer, 0);
         assert_eq!(nodes.produce(client, "t", 0, &records).base_offset, 0);
-        nodes.kill(NodeId(first));
-        nodes.run_for(Duration::from_secs(10));
-        let next = leader_for(&mut nodes, first % 3 + 1).unwrap();
         Succession {
-            client: nodes.connect(next, 0),
             nodes,
+            client,
             producer,
         }
     }
@@ -116,6 +127,56 @@ fn a_gap_is_told_at_once_to_a_producer_that_has_written_to_this_leader() {
     let mut it = Succession::new();
     let expected = [ErrorCode::None, ErrorCode::OutOfOrderSequenceNumber];
     assert_eq!(it.send([1, 3]), expected);
+}
+
+/// The same race, where batch 0 is the first that the producer has for this partition.
+#[test]
+fn a_producer_whose_first_batch_was_overtaken_is_not_called_unknown() {
+    let mut it = Succession::new();
+    it.producer += 1;
+    assert_eq!(it.send([1, 2]), [ErrorCode::NotEnoughReplicas; 2]);
+    assert_eq!(it.send([0, 1, 2]), [ErrorCode::None; 3]);
+    let (read, _) = it.nodes.read(it.client, "t", 0, 1);
+    assert_eq!(read, ["0", "1", "2"]);
+}
+
+#[test]
+fn a_producer_that_stays_unknown_is_told_the_second_time() {
+    let mut it = Succession::new();
+    it.producer += 1;
+    assert_eq!(it.send([1]), [ErrorCode::NotEnoughReplicas]);
+    assert_eq!(it.send([1]), [ErrorCode::UnknownProducerId]);
+}
+
+#[test]
+fn only_so_many_unknown_producers_are_asked_to_try_again() {
+    let mut it = Succession::new();
+    for _ in 0..STRANGERS_MAX {
+        it.producer += 1;
+        assert_eq!(it.send([1]), [ErrorCode::NotEnoughReplicas]);
+    }
+    it.producer += 1;
+    assert_eq!(it.send([1]), [ErrorCode::UnknownProducerId]);
+}
+
+/// It may have been forgotten, and librdkafka survives that only if it is told at the first try.
+#[test]
+fn an_unknown_producer_is_told_at_once_by_a_partition_that_has_had_many() {
+    let mut it = Succession::new();
+    for _ in 1..PRODUCERS_PER_PARTITION_KEPT {
+        it.producer += 1;
+        assert_eq!(it.send([0]), [ErrorCode::None]);
+    }
+    it.producer += 1;
+    assert_eq!(it.send([1]), [ErrorCode::UnknownProducerId]);
+}
+
+/// As one is that wrote to a deleted topic of the same name.
+#[test]
+fn an_unknown_producer_is_told_at_once_by_a_partition_that_has_never_moved() {
+    let mut it = Succession::at_the_first_leader();
+    it.producer += 1;
+    assert_eq!(it.send([1]), [ErrorCode::UnknownProducerId]);
 }
 
 #[test]

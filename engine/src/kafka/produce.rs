@@ -100,14 +100,14 @@ impl ProduceHandler {
         }
     }
 
-    fn finish(&mut self) -> Step {
-        let places = &self.places;
-        let mut parts = self
-            .parts
-            .take(|place| {
-                ProducePartitionResponse::refused(places[place].index, ErrorCode::RequestTimedOut)
-            })
-            .into_iter();
+    fn finish(&mut self, cx: &mut Context<'_>) -> Step {
+        let timed_out = |place: usize| {
+            let part = &self.places[place];
+            let response =
+                ProducePartitionResponse::refused(part.index, ErrorCode::RequestTimedOut);
+            part.settle(&self.request.topics[part.topic].name, response, cx)
+        };
+        let mut parts = self.parts.take(timed_out).into_iter();
         if self.request.acks == Acks::None {
             // As Kafka does: a client that wants no answers learns by the closed connection that
             // it must look for the leader.
@@ -133,13 +133,13 @@ impl ProduceHandler {
         )
     }
 
-    fn step(&mut self, now: Now) -> Step {
+    fn step(&mut self, cx: &mut Context<'_>) -> Step {
         if self.parts.is_complete() {
-            return self.finish();
+            return self.finish(cx);
         }
         let asked = u64::try_from(self.request.timeout_ms).unwrap_or(0);
         let timeout = Duration::from_millis(asked).min(TIMEOUT_MAX);
-        Step::Wait(Some(now.monotonic + timeout))
+        Step::Wait(Some(cx.now.monotonic + timeout))
     }
 }
 
@@ -185,7 +185,7 @@ impl Handler for ProduceHandler {
                 self.places.push(part);
             }
         }
-        self.step(cx.now)
+        self.step(cx)
     }
 
     fn handle_done(&mut self, place: usize, result: OpResult, cx: &mut Context<'_>) -> Step {
@@ -194,13 +194,13 @@ impl Handler for ProduceHandler {
         let response = part.settle(topic, answer(part.index, result), cx);
         self.parts.set(place, response);
         if self.parts.is_complete() {
-            return self.finish();
+            return self.finish(cx);
         }
         Step::Wait(None)
     }
 
-    fn handle_timeout(&mut self, _cx: &mut Context<'_>) -> Step {
-        self.finish()
+    fn handle_timeout(&mut self, cx: &mut Context<'_>) -> Step {
+        self.finish(cx)
     }
 }
 

@@ -8,6 +8,8 @@
 //! have appended and not yet acknowledged, hence twice; if the producer has not written to the
 //! partition before, it gives up for good. Refused for the reason of the first, both are sent again, in
 //! their order.
+//!
+//! A batch whose outcome is unknown counts as refused: if it is in the log after all, the next one is not too early.
 
 use std::collections::VecDeque;
 
@@ -75,7 +77,9 @@ impl Refusals {
             }
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::NotEnoughReplicas
-            | ErrorCode::UnknownTopicOrPartition => {
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::RequestTimedOut
+            | ErrorCode::KafkaStorageError => {
                 self.note(place, batch, result);
                 result
             }
@@ -222,14 +226,22 @@ mod tests {
     }
 
     #[test]
+    fn what_follows_a_batch_of_unknown_outcome_shares_that_unless_it_is_appended() {
+        let too_early = ErrorCode::OutOfOrderSequenceNumber;
+        for why in [ErrorCode::RequestTimedOut, ErrorCode::KafkaStorageError] {
+            for (result, said) in [(too_early, why), (ErrorCode::None, ErrorCode::None)] {
+                let mut refused = Refusals::default();
+                assert_eq!(refused.settle(HERE, &batch(1, 0, 0..=4), why), why);
+                assert_eq!(refused.settle(HERE, &batch(1, 0, 5..=9), result), said);
+            }
+        }
+    }
+
+    #[test]
     fn what_does_not_pass_is_not_remembered() {
         let mut refused = Refusals::default();
         let too_early = ErrorCode::OutOfOrderSequenceNumber;
-        for why in [
-            ErrorCode::MessageTooLarge,
-            ErrorCode::RequestTimedOut,
-            too_early,
-        ] {
+        for why in [ErrorCode::MessageTooLarge, too_early] {
             assert_eq!(refused.settle(HERE, &batch(1, 0, 0..=4), why), why);
             let behind = refused.settle(HERE, &batch(1, 0, 5..=9), too_early);
             assert_eq!(behind, too_early);

@@ -268,8 +268,7 @@ impl Producer {
     }
 
     fn told_produced(&mut self, scene: &mut Scene<'_>, answers: &[Bytes]) -> Result<(), Violation> {
-        // What the one before was refused for, if it was.
-        let mut before = None;
+        let mut is_behind_refused = false;
         let mut is_forgotten = false;
         let mut left = VecDeque::new();
         for answer in answers {
@@ -280,24 +279,18 @@ impl Producer {
                     self.acked(scene, sending, &answer);
                     continue;
                 }
-                // A leader may not know the producer either, if it has refused the first batch.
-                ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId
-                    if before.is_some_and(may_break_the_order) =>
-                {
-                    Some(sending)
-                }
                 ErrorCode::UnknownProducerId if scene.forgets_producers => {
                     is_forgotten = true;
                     Some(sending)
                 }
                 error => {
-                    if before.is_some() {
+                    if is_behind_refused {
                         scene.reached.hit("a batch behind a refused one is refused");
                     }
                     self.refused(scene, sending, error)?
                 }
             };
-            before = Some(answer.error);
+            is_behind_refused = true;
             left.extend(refused);
         }
         let is_answered = self.current.is_empty();
@@ -401,17 +394,6 @@ fn produced(answer: &Bytes) -> Result<ProducePartitionResponse, Violation> {
     let topic = answer.topics.into_iter().next();
     let partition = topic.and_then(|topic| topic.partitions.into_iter().next());
     the(partition, "a produce names its partition")
-}
-
-/// Whether the batch behind one with this answer may be told that it comes too early. Not if that was
-/// refused for a reason that passes: then those behind it are refused alike.
-fn may_break_the_order(error: ErrorCode) -> bool {
-    !matches!(
-        error,
-        ErrorCode::NotLeaderOrFollower
-            | ErrorCode::NotEnoughReplicas
-            | ErrorCode::UnknownTopicOrPartition
-    )
 }
 
 /// What a refusal is called among what was reached, and whether it says that nothing was done;

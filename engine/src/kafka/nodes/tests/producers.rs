@@ -45,6 +45,31 @@ fn what_is_behind_a_refused_batch_is_refused_alike_until_that_comes_again() {
     assert_eq!(code, ErrorCode::OutOfOrderSequenceNumber);
 }
 
+/// The first of two batches runs out of time while its partition elects, the second does not.
+#[test]
+fn what_is_behind_a_batch_that_has_timed_out_is_not_called_unknown() {
+    let mut nodes = Nodes::new(Shape {
+        nodes: 3,
+        shards: 1,
+        auto_create: true,
+    });
+    let client = leader_by(&mut nodes, 1);
+    let id = nodes.ask(client, &init_producer_id(), 4).producer_id.0;
+    let batches = [0, 1].map(|n| idempotent(nodes.wall_ms(), &n.to_string(), id, n));
+    let mut hasty = produce("t", &[(0, batches[0].clone())]);
+    hasty.timeout_ms = 0;
+    nodes.send(client, &hasty, 9);
+    nodes.send(client, &produce("t", &[(0, batches[1].clone())]), 9);
+    for _ in &batches {
+        let answer = nodes.answer::<ProduceRequest<Bytes>>(client, 9);
+        let code = answer.topics[0].partitions[0].error;
+        assert_eq!(code, ErrorCode::RequestTimedOut);
+    }
+    for (offset, batch) in (0..).zip(&batches) {
+        assert_eq!(nodes.produce(client, "t", 0, batch).base_offset, offset);
+    }
+}
+
 /// A connection to the leader that this node names.
 fn leader_by(nodes: &mut Nodes, node: u32) -> Client {
     let client = nodes.connect(node, 0);

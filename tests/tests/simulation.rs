@@ -191,3 +191,14 @@ fn a_fault_less_changes_nothing_before_it() {
     assert!(one.len() > 1_000);
     assert!(one == other);
 }
+
+#[test]
+fn a_campaign_that_nobody_reads_ends_without_a_word() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut sim = std::process::Command::new(env!("CARGO_BIN_EXE_sim"));
+    let sim = sim.args(["--seeds", "1", "--trace"]).stdout(writer);
+    let ended = sim.output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&ended.stderr), "");
+    assert_eq!(ended.status.code(), Some(1));
+}

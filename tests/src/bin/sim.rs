@@ -9,6 +9,7 @@
 //!                                     and is added to docs/campaigns.csv
 //! ```
 
+use std::io;
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -20,10 +21,17 @@ fn main() -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let wanted = Wanted::parse(std::env::args().skip(1)).context(sim::HELP)?;
-    let is_clean = sim::run(&wanted)?;
-    Ok(if is_clean {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    match sim::run(&wanted, &mut io::stdout()) {
+        Ok(true) => Ok(ExitCode::SUCCESS),
+        Ok(false) => Ok(ExitCode::FAILURE),
+        // No success: the seeds that were left have not been run.
+        Err(error) if has_lost_its_reader(&error) => Ok(ExitCode::FAILURE),
+        Err(error) => Err(error),
+    }
+}
+
+/// As with `sim --trace | head`.
+fn has_lost_its_reader(error: &anyhow::Error) -> bool {
+    let cause = error.downcast_ref::<io::Error>();
+    cause.is_some_and(|it| it.kind() == io::ErrorKind::BrokenPipe)
 }

@@ -1,7 +1,7 @@
 //! Many seeds, one after the other, with a word on how it goes and a summary.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -32,19 +32,19 @@ pub(super) struct Campaign {
     pub(super) took: Duration,
 }
 
-/// Runs what is wanted; whether it is clean.
+/// Runs what is wanted, and tells `out` of it; whether it is clean.
 ///
 /// # Errors
 ///
-/// If a file cannot be written, or a process not be started.
-pub fn run(wanted: &Wanted) -> anyhow::Result<bool> {
+/// If `out` or a file cannot be written, or a process not be started.
+pub fn run(wanted: &Wanted, out: &mut dyn Write) -> anyhow::Result<bool> {
     let mut campaign = Campaign::default();
     let began = Instant::now();
     for seed in wanted.first..wanted.first.saturating_add(wanted.seeds) {
         if wanted.limit.is_some_and(|limit| began.elapsed() > limit) {
             break;
         }
-        campaign.take(wanted, seed)?;
+        campaign.take(wanted, seed, out)?;
         campaign.took = began.elapsed();
         if !wanted.hash {
             campaign.progress();
@@ -53,7 +53,7 @@ pub fn run(wanted: &Wanted) -> anyhow::Result<bool> {
     if wanted.hash {
         return Ok(campaign.failed == 0);
     }
-    campaign.summarize();
+    campaign.summarize(out)?;
     let missing: Vec<&str> = campaign.total.reached.missing().collect();
     let mut is_clean = campaign.failed == 0 && campaign.rechecked.1 == 0;
     if wanted.record {
@@ -64,39 +64,49 @@ pub fn run(wanted: &Wanted) -> anyhow::Result<bool> {
 }
 
 impl Campaign {
-    fn take(&mut self, wanted: &Wanted, seed: u64) -> anyhow::Result<()> {
+    fn take(&mut self, wanted: &Wanted, seed: u64, out: &mut dyn Write) -> anyhow::Result<()> {
         let plan = wanted.plan(seed);
         self.seeds += 1;
         match run_seed(&plan, wanted.trace) {
-            Ok(outcome) => self.passed(wanted, seed, &outcome),
+            Ok(outcome) => self.passed(wanted, seed, &outcome, out),
             Err(failure) => {
                 self.failed += 1;
-                println!("seed {seed} of {} nodes fails: {}", plan.nodes, failure.why);
+                writeln!(
+                    out,
+                    "seed {seed} of {} nodes fails: {}",
+                    plan.nodes, failure.why
+                )?;
                 for fault in failure.faults {
-                    println!("  needs {fault}");
+                    writeln!(out, "  needs {fault}")?;
                 }
-                println!("  again: {}", failure.again);
+                writeln!(out, "  again: {}", failure.again)?;
                 Ok(())
             }
         }
     }
 
-    fn passed(&mut self, wanted: &Wanted, seed: u64, outcome: &Outcome) -> anyhow::Result<()> {
+    fn passed(
+        &mut self,
+        wanted: &Wanted,
+        seed: u64,
+        outcome: &Outcome,
+        out: &mut dyn Write,
+    ) -> anyhow::Result<()> {
         let report = outcome.result.as_ref().expect("it has passed");
-        print!("{}", outcome.trace);
+        write!(out, "{}", outcome.trace)?;
         if let Some(path) = &wanted.history {
             let lines = outcome.history.events.iter().map(write_event);
             let text: String = lines.map(|line| line + "\n").collect();
             std::fs::write(path, text).with_context(|| path.display().to_string())?;
         }
         if wanted.hash {
-            println!("{:016x}", report.trace_hash);
+            writeln!(out, "{:016x}", report.trace_hash)?;
         } else if wanted.record && seed.is_multiple_of(RECHECK_EVERY) {
             self.rechecked.0 += 1;
             let again = hash_elsewhere(&std::env::current_exe()?, &wanted.plan(seed))?;
             if again != report.trace_hash {
                 self.rechecked.1 += 1;
-                println!("seed {seed} gave another trace in another process");
+                writeln!(out, "seed {seed} gave another trace in another process")?;
             }
         }
         match Work::of(report) {
@@ -109,7 +119,7 @@ impl Campaign {
     }
 
     fn progress(&self) {
-        let mut err = std::io::stderr();
+        let mut err = io::stderr();
         if !err.is_terminal() {
             return;
         }
@@ -125,10 +135,11 @@ impl Campaign {
         );
     }
 
-    fn summarize(&self) {
+    fn summarize(&self, out: &mut dyn Write) -> io::Result<()> {
         let total = &self.total;
         let seconds = total.time.as_secs_f64();
-        println!(
+        writeln!(
+            out,
             "\n{} seeds, {} failed; {:.2} simulated hours in {:.0} s: {:.0} times as fast as the \
              clock",
             self.seeds,
@@ -136,8 +147,9 @@ impl Campaign {
             seconds / 3_600.0,
             self.took.as_secs_f64(),
             seconds / self.took.as_secs_f64(),
-        );
-        println!(
+        )?;
+        writeln!(
+            out,
             "{} events, {} operations of clients, {} records acknowledged, {} read from replicas \
              in the end, {} entries committed, {} elections",
             total.events,
@@ -146,42 +158,52 @@ impl Campaign {
             total.read_finally,
             total.committed,
             total.leaders,
-        );
-        println!(
+        )?;
+        writeln!(
+            out,
             "{} times all disks were looked at as a power cut would have left them",
             total.disk_looks
-        );
+        )?;
         if self.rechecked.0 > 0 {
             let (all, differ) = self.rechecked;
-            println!("{all} traces computed again in another process, {differ} differ");
+            writeln!(
+                out,
+                "{all} traces computed again in another process, {differ} differ"
+            )?;
         }
         for (cause, runs) in &self.excused {
-            println!("{runs} runs acknowledged fewer than {ACKED_MIN} records: {cause}");
+            writeln!(
+                out,
+                "{runs} runs acknowledged fewer than {ACKED_MIN} records: {cause}"
+            )?;
         }
         if !self.short.is_empty() {
-            println!(
+            writeln!(
+                out,
                 "fewer than {ACKED_MIN} without an excuse: seeds {:?}",
                 self.short
-            );
+            )?;
         }
         let faults: Vec<String> = total
             .faults
             .iter()
             .map(|(name, count)| format!("{name} {count}"))
             .collect();
-        println!("faults: {}", faults.join(", "));
+        writeln!(out, "faults: {}", faults.join(", "))?;
         let missing: Vec<&str> = total.reached.missing().collect();
-        println!(
+        writeln!(
+            out,
             "reached {} of {} rare paths:",
             REACHABLE.len() - missing.len(),
             REACHABLE.len()
-        );
+        )?;
         for (name, count) in total.reached.iter() {
-            println!("  {count:>10} {name}");
+            writeln!(out, "  {count:>10} {name}")?;
         }
         for name in missing {
-            println!("  {:>10} {name}", "NEVER");
+            writeln!(out, "  {:>10} {name}", "NEVER")?;
         }
+        Ok(())
     }
 }
 

@@ -1,5 +1,7 @@
 //! One seed: run, and if it fails, made small.
 
+use std::io::Write;
+
 use highwater_engine::testing::{Outcome, Plan, Report, World, shrink};
 
 /// How often a failing plan is run again to make it smaller.
@@ -82,7 +84,8 @@ pub fn run_seed(plan: &Plan, trace: bool) -> Result<Outcome, Box<Failure>> {
         Ok(outcome) => match &outcome.result {
             Ok(_) => return Ok(outcome),
             Err(violation) => {
-                print!("{}", outcome.trace);
+                // The failure is told all the same if nobody reads this to its end.
+                let _ = write!(std::io::stdout(), "{}", outcome.trace);
                 violation.to_string()
             }
         },

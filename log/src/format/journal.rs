@@ -100,7 +100,8 @@ impl GroupRecord {
             reaches_end: flags & FLAG_REACHES_END != 0,
         };
         let commit = LogIndex(reader.u64()?);
-        if flags & !FLAGS != 0 || commit > position.index {
+        let position = (flags & FLAG_POSITION != 0).then_some(position);
+        if flags & !FLAGS != 0 || commit > position.map_or(LogIndex::ZERO, |it| it.index) {
             return None;
         }
         Some(GroupRecord {
@@ -110,7 +111,7 @@ impl GroupRecord {
                 term,
                 vote: (flags & FLAG_VOTE != 0).then_some(vote),
             },
-            position: (flags & FLAG_POSITION != 0).then_some(position),
+            position,
             commit,
             quarantine: (flags & FLAG_QUARANTINE != 0).then_some(quarantine),
             dropped: flags & FLAG_DROPPED != 0,
@@ -334,6 +335,20 @@ mod tests {
         assert_eq!(Unit::decode(&bytes).unwrap().records, [committed(11)]);
         let beyond = Unit::encode(&header(), &[committed(12)], 512);
         assert_eq!(Unit::decode(&beyond), Err(FormatFault::Bad));
+    }
+
+    /// Written again, such a record would make its unit a bad one.
+    #[test]
+    fn there_is_no_commit_without_a_position() {
+        let committed = GroupRecord {
+            commit: LogIndex(11),
+            ..record()
+        };
+        let mut bytes = Unit::encode(&header(), &[committed], 512);
+        let flags = committed.flags() & !FLAG_POSITION;
+        bytes[RECORD_LEN + 24..][..4].copy_from_slice(&flags.to_le_bytes());
+        seal_front_crc(&mut bytes);
+        assert_eq!(Unit::decode(&bytes), Err(FormatFault::Bad));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::format::begin::{Begin, Reason};
 use crate::format::frame::{FRAME_ALIGN, FrameHeader, FrameKind, HEADER_LEN, frame_len};
 use crate::group::segment::{Segment, SegmentState};
 use crate::group::written::WrittenSums;
-use crate::ids::WriteId;
+use crate::ids::{Sequence, WriteId};
 use crate::points::Points;
 use crate::prepare::{ASKED_AHEAD, GROWN_BYTES_MAX, IDLE_AFTER, Prepared, Preparing};
 use crate::scan::{position_after, timestamp_of};
@@ -133,8 +133,19 @@ impl Group {
     /// Whether the file takes nothing more, whatever room it has.
     fn must_leave(&self, active: &Active, now: Duration) -> bool {
         let aged = now.saturating_sub(active.begun_at) >= self.config.segment_age;
-        // Only a file that is left can be repaired.
-        aged || active.last_block.is_lost() || self.has_hole_in(active.sequence)
+        aged || active.last_block.is_lost() || self.is_damaged(active.sequence)
+    }
+
+    /// Whether a file has a hole, or may have one. Only a file that is left can be repaired.
+    fn is_damaged(&self, sequence: Sequence) -> bool {
+        self.has_hole_in(sequence) || self.damage.suspects.contains(&sequence)
+    }
+
+    /// Leaves a damaged file that no write is there to leave: the next may be days away. Gives whether it has.
+    pub(crate) fn leave_damaged_file(&mut self) -> bool {
+        let active = self.active.as_ref();
+        let is_damaged = active.is_some_and(|it| self.is_damaged(it.sequence));
+        is_damaged && self.is_idle() && !self.dropping && self.leave_file()
     }
 
     /// The length of the file that is being written if it grows by so many bytes, or as far as it may.
@@ -192,12 +203,19 @@ impl Group {
     pub(crate) fn finish_files(&mut self) {
         assert!(self.is_idle(), "no write needs them");
         self.let_go_of_next_file();
+        self.leave_file();
+    }
+
+    /// Closes the file that is being written while no write needs it, if it can. Gives whether it has.
+    fn leave_file(&mut self) -> bool {
         // A start does not look for its owner's state in the footer of a last file without entries.
         let has_entries = self.segments.last().is_some_and(|it| it.end != it.start);
         let grows = matches!(self.preparing, Preparing::Growing { .. });
-        if has_entries && !grows && self.permit != Permit::Opening {
+        let can = has_entries && !grows && self.permit != Permit::Opening;
+        if can {
             self.close_active();
         }
+        can
     }
 
     /// Nothing of the log is in it, so nothing has to be durable before.

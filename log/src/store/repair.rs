@@ -140,6 +140,10 @@ impl<S: Storage> Store<S> {
         // Who has waited longest: an attempt in vain lasts longer than another group's pause.
         due.sort_unstable();
         for (_, group) in due {
+            let state = self.groups.get_mut(&group);
+            if state.is_some_and(|it| it.leave_damaged_file()) {
+                self.announce_closed_of(group);
+            }
             match self.groups.get(&group).and_then(|state| repairable(state)) {
                 Some(Repairable::Copy(sequence)) => return self.open_damaged(group, sequence),
                 Some(Repairable::Make(gone)) => return self.make_gone(group, &gone),

@@ -1,13 +1,13 @@
-//! F19: sectors that cannot be read, met by a start.
+//! F19: sectors that cannot be read, met by a start or in the file that is being written.
 
 use std::time::Duration;
 
 use super::scrub::pass;
 use super::{files_of, holes, is_whole, one_file, place_of, sealed_paths};
 use crate::common::damage::look;
-use crate::common::{GROUP, Node, Recover, config, open_disk, open_with};
+use crate::common::{GROUP, Node, Recover, config, format, open_disk, open_with};
 use highwater_log::storage::{MemoryDisk, MemoryStorage};
-use highwater_log::{Damage, OpenError, Recovered, StoreConfig};
+use highwater_log::{Damage, LogIndex, OpenError, Read, Recovered, StoreConfig, Ticket};
 
 const BLOCK: u64 = 4_096;
 
@@ -165,4 +165,74 @@ fn a_seal_that_cannot_read_what_was_cut_has_its_own_file_copied() {
     }
     drop(node);
     assert!(sealed_paths(&disk).contains(&path));
+}
+
+/// Ten entries in the file that is being written, none of them in memory.
+fn being_written(disk: &MemoryDisk) -> Node {
+    format(disk);
+    let config = StoreConfig {
+        tail_cache_bytes: 0,
+        ..config()
+    };
+    let (mut node, _) = open_with(MemoryStorage::new(disk), config).unwrap();
+    node.create(GROUP);
+    node.promise(GROUP, 1);
+    for _ in 0..10 {
+        node.append_sized(GROUP, 1, 3_000);
+        node.settle();
+    }
+    node.idle();
+    node
+}
+
+/// Seed 91008380 of the simulator: a leader never brought a follower past it.
+#[test]
+fn a_bad_sector_in_the_file_that_is_written_is_mended_though_nothing_is_appended() {
+    for (index, is_sealed) in (1..=10).flat_map(|index| [(index, false), (index, true)]) {
+        let context = format!("entry {index}, sealed: {is_sealed}");
+        let disk = MemoryDisk::new();
+        let mut node = being_written(&disk);
+        let healthy = disk.fork();
+        let (path, at) = place_of(&healthy.fork(), index);
+        disk.set_bad_sector(&path, at + 1_000, true).unwrap();
+        assert!(node.read(GROUP, index, 1).is_err(), "{context}");
+        if is_sealed {
+            node.settle();
+            node.commit_and_seal(GROUP);
+        }
+        pass(&mut node, &healthy, Duration::from_secs(10));
+        assert_eq!(node.store.counters().repaired_files, 1, "{context}");
+        assert_eq!(node.read_all(GROUP).len(), 10, "{context}");
+        is_whole(&disk.fork(), &healthy, &context);
+        node.append(GROUP, 1, 1);
+        node.idle();
+        drop(node);
+        assert_eq!(open_disk(&disk).0.read_all(GROUP).len(), 11, "{context}");
+    }
+}
+
+#[test]
+fn a_damaged_file_takes_no_more_writes() {
+    for is_readable in [false, true] {
+        let disk = MemoryDisk::new();
+        let mut node = being_written(&disk);
+        let (path, at) = place_of(&disk.fork(), 4);
+        let damage = |is_bad| match is_readable {
+            true => disk.flip_bit(&path, (at + 1_000) * 8).unwrap(),
+            false => disk.set_bad_sector(&path, at + 1_000, is_bad).unwrap(),
+        };
+        damage(true);
+        let read = node.store.read(GROUP, LogIndex(4), 1, Ticket(u64::MAX));
+        assert!(matches!(read, Ok(Read::Pending)));
+        // It is never idle, as under load.
+        for _ in 0..5 {
+            node.append(GROUP, 1, 1);
+            node.turn();
+        }
+        node.append(GROUP, 1, 1);
+        node.settle();
+        damage(false);
+        let (last, _) = place_of(&disk.fork(), node.last(GROUP).index.0);
+        assert_ne!(last, path, "readable: {is_readable}");
+    }
 }

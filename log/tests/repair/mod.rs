@@ -339,7 +339,7 @@ fn the_file_that_is_written_is_left_and_then_repaired() {
     rot(&disk, 4, Rot::Body);
     assert!(node.read(GROUP, 4, 1).is_err());
     node.settle();
-    assert_eq!(take_wanted(&mut node), None, "it is being written");
+    assert_eq!(take_wanted(&mut node), Some(LogIndex(4)));
     node.append(GROUP, 1, 1);
     node.settle();
     node.now += Duration::from_secs(10);

@@ -161,6 +161,13 @@ impl Segment {
         })
     }
 
+    /// What lies under its name has no footer any more.
+    pub(crate) fn unseal(&mut self) {
+        self.state = SegmentState::Closed;
+        self.snapshot_at = None;
+        self.announced = false;
+    }
+
     /// A repaired copy has taken its place. Gives the open file that is of no use any more.
     pub(crate) fn take_copy(&mut self, written_end: u64, len: u64) -> Option<FileId> {
         self.unmap();

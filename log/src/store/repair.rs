@@ -6,6 +6,9 @@
 //! start removes. The copy is renamed only after every frame in it has been verified again, up
 //! to the chain that its footer or the next file names.
 //!
+//! A sealed file whose footer is bad is copied without one, and its owner asked to seal it anew. It is not
+//! written in place, as after a start: readers may have it mapped.
+//!
 //! A file that is gone whole is made anew in the same way, under a number that is free between the
 //! files beside it: its entries are those between where they end and begin.
 
@@ -42,6 +45,9 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// And a second longer for so many bytes of the file: each attempt reads all of it, and may go on for days.
 const PAUSE_BYTES_PER_SECOND: u64 = 16 << 20;
 
+/// How long a repair waits while its file is being mapped. No other mapping is asked for once it has begun.
+const MAPPING_PAUSE: Duration = Duration::from_millis(10);
+
 /// How many bytes of frames may have been supplied and not yet copied.
 const SUPPLIED_BYTES_MAX: u64 = 4 << 20;
 
@@ -56,8 +62,6 @@ pub(super) enum GivenUp {
     Storage(StorageError),
     #[error("the copy does not verify at byte {0}")]
     Copy(u64),
-    #[error("the footer is bad")]
-    Footer,
     #[error("the begin frame is bad, and holds what nobody else has")]
     Begin,
     #[error("the file is not there any more, or has changed")]
@@ -111,6 +115,12 @@ impl<S: Storage> Store<S> {
         self.repair.as_ref().is_some_and(|job| job.group == group)
     }
 
+    /// Whether this file is being repaired.
+    pub(super) fn is_being_repaired(&self, group: GroupId, sequence: Sequence) -> bool {
+        let job = self.repair.as_ref();
+        job.is_some_and(|job| (job.group, job.sequence) == (group, sequence))
+    }
+
     /// Begins a repair that is due, or asks again for what was not supplied.
     pub(super) fn drive_repairs(&mut self) {
         match &self.repair {
@@ -145,6 +155,10 @@ impl<S: Storage> Store<S> {
                 self.announce_closed_of(group);
             }
             match self.groups.get(&group).and_then(|state| repairable(state)) {
+                // The mapping might become one of the copy, which a seal may have to change.
+                Some(Repairable::Copy(sequence)) if self.is_being_mapped(group, sequence) => {
+                    self.damaged.insert(group, now + MAPPING_PAUSE);
+                }
                 Some(Repairable::Copy(sequence)) => return self.open_damaged(group, sequence),
                 Some(Repairable::Make(gone)) => return self.make_gone(group, &gone),
                 Some(Repairable::Later) => {
@@ -317,6 +331,9 @@ impl<S: Storage> Store<S> {
             self.dirty.insert(group);
             return self.close_repair(false);
         };
+        if job.has_lost_footer() {
+            segment.unseal();
+        }
         let stale = segment.take_copy(written_end, bytes);
         learn_what_was_filled(state, job);
         if job.is_in(state) {

@@ -4,7 +4,7 @@
 //! What is read comes from the disk where the backend can bypass the page cache, never from a
 //! mapping. Each verified block (64 KiB) is compared with the checksum that the file's footer has
 //! of it, so every byte of the file but the footer is looked at, identity and padding included;
-//! the footer is under a checksum of its own. A bad block goes the way of a failed read: the
+//! the footer is under a checksum of its own. A bad block or footer goes the way of a failed read: the
 //! file is looked through frame by frame, what is bad is quarantined, and the file is repaired.
 
 use std::collections::VecDeque;
@@ -187,7 +187,7 @@ impl<S: Storage> Store<S> {
             }
             Ok(other) => unreachable!("a scrub was answered with {other:?}"),
             Err(StorageError::Resources { .. }) => return self.end_scrub(BUSY_PAUSE),
-            Err(_) => (Looked::Bad(file.position, Damage::Block), 0),
+            Err(_) => (file.refused(align), 0),
         };
         self.counters.scrubbed_bytes += bytes;
         let rate = self.config.scrub_bytes_per_second;
@@ -224,15 +224,10 @@ impl<S: Storage> Store<S> {
             offset,
             damage,
         });
-        // A footer is read at a start only, and written again there.
-        if damage == Damage::Block {
-            let state = self
-                .groups
-                .get_mut(&group)
-                .expect("the caller looked it up");
-            state.damage.suspects.insert(sequence);
-            self.note_damaged(group);
-        }
+        let state = self.groups.get_mut(&group);
+        let state = state.expect("the caller looked it up");
+        state.damage.suspects.insert(sequence);
+        self.note_damaged(group);
     }
 
     fn end_scrub(&mut self, pause: Duration) {
@@ -253,6 +248,15 @@ impl ScrubbedFile {
         }
         self.phase = Phase::Trailer;
         Looked::More(self.len - align, align)
+    }
+
+    /// The disk has not given what was asked for.
+    fn refused(&self, align: u64) -> Looked {
+        match self.phase {
+            Phase::Trailer => Looked::Bad(self.len - align, Damage::Footer),
+            Phase::Footer => Looked::Bad(self.footer_at, Damage::Footer),
+            Phase::Opening | Phase::Blocks => Looked::Bad(self.position, Damage::Block),
+        }
     }
 
     fn look(&mut self, bytes: &[u8], align: u64) -> Looked {

@@ -5,6 +5,7 @@ mod bad_sectors;
 mod begins;
 mod directories;
 mod fetches;
+mod footers;
 mod knowledge;
 mod scrub;
 mod unsupplied;

@@ -14,7 +14,7 @@ pub(crate) fn scrubbing(disk: &MemoryDisk) -> Node {
     open_with(MemoryStorage::new(disk), fast()).unwrap().0
 }
 
-fn fast() -> StoreConfig {
+pub(super) fn fast() -> StoreConfig {
     StoreConfig {
         scrub_bytes_per_second: 1 << 20,
         scrub_interval: Duration::from_secs(10),

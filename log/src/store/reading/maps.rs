@@ -10,6 +10,7 @@ use highwater_record::Buffer;
 
 use super::{Asker, Begin, ReadJob, SourceState, to_usize, u64_of};
 use crate::group::segment::{Segment, SegmentState};
+use crate::ids::{GroupId, Sequence};
 use crate::storage::{LARGE_FILE_BYTES, Mapping, Op, Storage};
 use crate::store::Store;
 
@@ -30,9 +31,11 @@ impl<S: Storage> Store<S> {
     /// Whether a read that begins now is to go through a mapping. Either way it counts against what is due.
     pub(super) fn choose_mapping(&mut self, job: &ReadJob) -> bool {
         let (map_sealed, beside_writes) = (self.config.map_sealed, self.writes_go_on());
+        // Its name is about to be another file's, which need not be sealed.
+        let is_being_repaired = self.is_being_repaired(job.group, job.sequence);
         let segment = self.segment_of_job(job);
         let segment = segment.expect("the read begins in this file");
-        if !map_sealed || segment.state != SegmentState::Sealed {
+        if !map_sealed || is_being_repaired || segment.state != SegmentState::Sealed {
             return false;
         }
         if segment.written_end < LARGE_FILE_BYTES {
@@ -41,6 +44,15 @@ impl<S: Storage> Store<S> {
         let is_due = beside_writes && segment.reads.direct_due > 0;
         segment.reads.direct_due = segment.reads.direct_due.saturating_sub(u64_of(job.len));
         !is_due && !job.is_first(segment)
+    }
+
+    /// Whether the disk is asked for a mapping of this file.
+    pub(in crate::store) fn is_being_mapped(&self, group: GroupId, sequence: Sequence) -> bool {
+        let mut jobs = self.jobs.values();
+        jobs.any(|job| {
+            (job.group, job.sequence) == (group, sequence)
+                && matches!(job.source, SourceState::Mapping)
+        })
     }
 
     pub(super) fn note_populated(&mut self, job: &ReadJob, from_disk: u64) {

@@ -34,6 +34,8 @@ pub(super) struct Copying {
     fixed: Vec<(u64, Buffer)>,
     /// Where zeros go, from here to there.
     void: (u64, u64),
+    /// From where on the old file's bytes are left out.
+    kept_end: u64,
     fillers: Vec<Filler>,
     blocks: Vec<u32>,
     /// Verifies each frame of the copy once more.
@@ -51,7 +53,7 @@ impl Copying {
         identity: &FileIdentity,
         front: Front,
         (start, last): (Position, Position),
-        end: u64,
+        (kept_end, end): (u64, u64),
         fillers: Vec<Filler>,
     ) -> Copying {
         let first_frame = u64::from(identity.first_frame);
@@ -67,6 +69,7 @@ impl Copying {
             end,
             fixed,
             void,
+            kept_end,
             fillers,
             blocks: Vec::new(),
             sums: RangeSums::new(
@@ -177,7 +180,9 @@ impl Copying {
     /// Where a frame does not verify.
     pub(super) fn copy(&mut self, mut bytes: Vec<u8>) -> Result<Copied, u64> {
         let (from, to) = self.next_range().expect("the caller asked");
-        bytes.resize(usize::try_from(to - from).expect("a step's length"), 0);
+        let in_step = |at: u64| usize::try_from(at.clamp(from, to) - from).expect("a step's");
+        bytes.truncate(in_step(self.kept_end));
+        bytes.resize(in_step(to), 0);
         for filler in &mut self.fillers {
             let (at, frames) = filler.overlay(from, to);
             lay_over(&mut bytes, from, at, frames);
@@ -185,7 +190,6 @@ impl Copying {
         for (at, fixed) in &self.fixed {
             lay_over(&mut bytes, from, *at, fixed);
         }
-        let in_step = |at: u64| usize::try_from(at.clamp(from, to) - from).expect("a step's");
         bytes[in_step(self.void.0)..in_step(self.void.1)].fill(0);
         self.sums.feed(&bytes).map_err(|bad| bad.position)?;
         let block = usize::try_from(VERIFIED_BLOCK).expect("64 KiB");

@@ -27,6 +27,10 @@ use crate::storage::{FileId, Op, Output, Preparation, StorageError};
 /// multiple of the verified block.
 pub(super) const STEP_BYTES: u64 = 4 * VERIFIED_BLOCK as u64;
 
+/// How often a footer is read before it is given up. It may be all that knows of its owner's state, and what
+/// a disk gives wrong once it may give right the next time.
+const FOOTER_READS_MAX: u8 = 3;
+
 /// What comes next.
 pub(super) enum Step {
     Run(Op),
@@ -94,6 +98,7 @@ pub(in crate::store) struct RepairJob {
     range: Range,
     identity: Option<FileIdentity>,
     footer: Option<Box<Footer>>,
+    footer_reads: u8,
     survey: Option<Survey>,
     front: Front,
     gaps: Vec<Gap>,
@@ -111,7 +116,8 @@ struct Facts {
     len: u64,
     start: Position,
     end: Position,
-    is_sealed: bool,
+    /// If it is sealed, behind its last entry and behind its last frame.
+    sealed: Option<(Position, u64)>,
     recycled: bool,
     /// Where some of its entries begin, ascending.
     indexed: Vec<(LogIndex, u64)>,
@@ -154,7 +160,8 @@ impl RepairJob {
                 len: segment.len,
                 start: segment.start,
                 end: limit,
-                is_sealed: segment.state == SegmentState::Sealed,
+                sealed: (segment.state == SegmentState::Sealed)
+                    .then_some((segment.end, segment.written_end)),
                 recycled: segment.recycled,
                 unseen: group.unseen(),
                 indexed: segment
@@ -170,6 +177,7 @@ impl RepairJob {
             range: Range::default(),
             identity: None,
             footer: None,
+            footer_reads: 0,
             survey: None,
             front: Front::Kept,
             gaps: Vec::new(),
@@ -211,7 +219,7 @@ impl RepairJob {
                 unseen: Vec::new(),
                 start: before,
                 end: behind,
-                is_sealed: false,
+                sealed: None,
                 recycled: false,
             },
             file: None,
@@ -220,6 +228,7 @@ impl RepairJob {
             range: Range::default(),
             identity: Some(identity),
             footer: None,
+            footer_reads: 0,
             survey: None,
             front: Front::Kept,
             gaps: vec![Gap {
@@ -265,6 +274,11 @@ impl RepairJob {
 
     pub(super) fn path(&self) -> String {
         paths::segment(self.group, self.sequence)
+    }
+
+    /// Whether the file is sealed and its copy is not; known once it is surveyed.
+    pub(super) fn has_lost_footer(&self) -> bool {
+        self.segment.sealed.is_some() && self.footer.is_none()
     }
 
     /// Whether entries are awaited.
@@ -559,15 +573,21 @@ impl RepairJob {
     fn front_read(&mut self, bytes: &[u8]) -> Step {
         let found = FileIdentity::decode(bytes).ok();
         self.identity = found.filter(|identity| identity.salt == self.segment.salt);
-        if !self.segment.is_sealed {
-            return match self.identity {
-                Some(_) => self.begin_survey(),
-                None => Step::GiveUp(GivenUp::Gone),
-            };
+        match self.segment.sealed {
+            Some(_) => self.read_trailer(),
+            None if self.identity.is_none() => Step::GiveUp(GivenUp::Gone),
+            None => self.begin_survey(),
         }
-        if self.found_len < self.align || !self.found_len.is_multiple_of(self.align) {
-            return Step::GiveUp(GivenUp::Footer);
+    }
+
+    /// Looks for the footer, once more if it was bad. In the end the file is taken without.
+    fn read_trailer(&mut self) -> Step {
+        let is_whole = self.found_len >= self.align && self.found_len.is_multiple_of(self.align);
+        if !is_whole || self.footer_reads == FOOTER_READS_MAX {
+            (self.segment.end, _) = self.segment.sealed.expect("others have no footer");
+            return self.begin_survey();
         }
+        self.footer_reads += 1;
         let (from, to) = (self.found_len - self.align, self.found_len);
         self.read(Phase::ReadingTrailer, from, to)
     }
@@ -581,7 +601,7 @@ impl RepairJob {
         };
         match len.filter(fits) {
             Some(len) => self.read(Phase::ReadingFooter, self.found_len - len, self.found_len),
-            None => Step::GiveUp(GivenUp::Footer),
+            None => self.read_trailer(),
         }
     }
 
@@ -592,7 +612,7 @@ impl RepairJob {
                 self.footer = Some(Box::new(footer));
                 self.begin_survey()
             }
-            Err(_) => Step::GiveUp(GivenUp::Footer),
+            Err(_) => self.read_trailer(),
         }
     }
 
@@ -696,6 +716,12 @@ impl RepairJob {
             .footer
             .as_ref()
             .map_or(0, |footer| u64_of(footer.encoded_len(usize_of(self.align))));
+        let end = self.len - footer_len;
+        // What is left of a bad footer might pass for a good one, with the sums of other bytes.
+        let kept_end = match facts.sealed {
+            Some((_, written_end)) if self.footer.is_none() => written_end,
+            _ => end,
+        };
         let gaps = std::mem::take(&mut self.gaps).into_iter();
         let fillers =
             gaps.map(|gap| Filler::new(self.group, facts.salt, self.len, gap, &facts.indexed));
@@ -703,7 +729,7 @@ impl RepairJob {
             &identity,
             std::mem::take(&mut self.front),
             (facts.start, facts.end),
-            self.len - footer_len,
+            (kept_end, end),
             fillers.collect(),
         ));
         self.create()

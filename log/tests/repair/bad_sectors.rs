@@ -212,6 +212,21 @@ fn a_bad_sector_in_the_file_that_is_written_is_mended_though_nothing_is_appended
 }
 
 #[test]
+fn an_unsealed_file_is_mended_though_its_identity_is_bad_too() {
+    let disk = MemoryDisk::new();
+    let mut node = being_written(&disk);
+    let healthy = disk.fork();
+    let (path, at) = place_of(&healthy.fork(), 4);
+    for at in [0, at + 1_000] {
+        disk.set_bad_sector(&path, at, true).unwrap();
+    }
+    assert!(node.read(GROUP, 4, 1).is_err());
+    pass(&mut node, &healthy, Duration::from_secs(10));
+    drop(node);
+    is_whole(&disk, &healthy, "with a new identity");
+}
+
+#[test]
 fn a_damaged_file_takes_no_more_writes() {
     for is_readable in [false, true] {
         let disk = MemoryDisk::new();

@@ -568,14 +568,14 @@ impl RepairJob {
         }
     }
 
-    /// The identity that the file was made with. A sealed file's is made anew if it is bad: all
-    /// of it is known.
+    /// The identity that the file was made with. It is made anew if it is bad: all of it is known, but for how
+    /// long a file was before it grew. A good one of another file says that this is not ours any more.
     fn front_read(&mut self, bytes: &[u8]) -> Step {
         let found = FileIdentity::decode(bytes).ok();
         self.identity = found.filter(|identity| identity.salt == self.segment.salt);
         match self.segment.sealed {
             Some(_) => self.read_trailer(),
-            None if self.identity.is_none() => Step::GiveUp(GivenUp::Gone),
+            None if found != self.identity => Step::GiveUp(GivenUp::Gone),
             None => self.begin_survey(),
         }
     }

@@ -36,6 +36,25 @@ pub(crate) fn term_from_log(term: log::Term) -> consensus::Term {
     consensus::Term::new(term.0).expect("the log holds no term above i32::MAX")
 }
 
+/// Where the terms of a log begin that starts with `first`, for consensus, which needs one for every entry. The log
+/// takes what lies in a hole for entries of the term before, the least that they can have. A hole at its very
+/// beginning has no such term; there the least is 1.
+pub(crate) fn epochs_from_log(
+    epochs: &[log::Epoch],
+    first: log::LogIndex,
+) -> Vec<(consensus::Term, consensus::LogIndex)> {
+    let least = log::Term(1);
+    let lacks_front = epochs.first().is_some_and(|it| it.first_index > first);
+    let known = epochs.iter().map(|it| (it.term, it.first_index));
+    let known = known.filter(|&(term, _)| !lacks_front || term > least);
+    let all = lacks_front
+        .then_some((least, first))
+        .into_iter()
+        .chain(known);
+    all.map(|(term, first)| (term_from_log(term), index_from_log(first)))
+        .collect()
+}
+
 pub(crate) fn id_to_log(id: consensus::EntryId) -> log::EntryId {
     log::EntryId {
         index: index_to_log(id.index),

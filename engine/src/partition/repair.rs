@@ -184,14 +184,12 @@ impl Partition {
 
     /// A file is whole again; all of the log may be.
     pub(crate) fn handle_repaired<S: Storage>(&mut self, env: &mut Env<'_, S>, is_whole: bool) {
-        let Ok(epochs) = env.store.epochs(self.group) else {
+        let (Ok(epochs), Ok(start)) = (env.store.epochs(self.group), env.store.start(self.group))
+        else {
             return;
         };
-        let epochs = epochs.iter().map(|epoch| {
-            let first = positions::index_from_log(epoch.first_index);
-            (positions::term_from_log(epoch.term), first)
-        });
-        if let Err(error) = self.raft.handle_history(&epochs.collect::<Vec<_>>()) {
+        let epochs = positions::epochs_from_log(epochs, start.position.before.index.next());
+        if let Err(error) = self.raft.handle_history(&epochs) {
             tracing::warn!(group = self.group.0, %error, "terms of the repaired log");
         }
         if is_whole {

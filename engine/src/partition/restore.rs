@@ -54,15 +54,14 @@ impl Restored {
         }
         let last = positions::index_from_log(recovered.last.index);
         positions.skip_to(last, recovered.end_offset);
-        let epochs = recovered.epochs.iter().map(|epoch| {
-            let first = positions::index_from_log(epoch.first_index);
-            (positions::term_from_log(epoch.term), first)
-        });
         let raft = consensus::Restored {
             term: positions::term_from_log(recovered.hard_state.term),
             vote: recovered.hard_state.vote.map(positions::node_from_log),
             before: positions::id_from_log(recovered.start.before),
-            epochs: epochs.collect(),
+            epochs: positions::epochs_from_log(
+                &recovered.epochs,
+                recovered.start.before.index.next(),
+            ),
             last: positions::index_from_log(recovered.last.index),
             quarantine: quarantine(&recovered),
             // The directory knows, see where the partition is made.

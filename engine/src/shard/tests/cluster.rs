@@ -707,6 +707,17 @@ impl Cluster {
         self.restart(number);
     }
 
+    /// The power fails, and the header of a file's first entry is rotten when it comes back.
+    pub(super) fn restart_with_first_entry_rotten(&mut self, number: u32, path: &str) {
+        self.restart_on(number, |disk| {
+            // Behind the identity and the `begin`, as docs/format.md has them.
+            let contents = disk.contents(path).unwrap();
+            let body_len = u32::from_le_bytes(*contents[4_096 + 8..].first_chunk().unwrap());
+            let at = 4_096 + 64 + u64::from(body_len).next_multiple_of(8);
+            disk.flip_bit(path, at * 8).unwrap();
+        });
+    }
+
     /// What was once written rots, wherever it is `found` in a file, and nobody has noticed yet.
     pub(super) fn rot(&mut self, number: u32, path: &str, found: &[u8]) {
         let disk = &self.nodes[&NodeId(number)].disk;

@@ -103,6 +103,29 @@ fn what_follows_a_hole_is_cut_once_the_hole_is_filled() {
     assert!(serves_all(&mut cluster, 1));
 }
 
+/// Seed 501 of the simulator. No entry lies before that hole, whose term it could be taken to have.
+#[test]
+fn a_replica_whose_very_first_entry_is_rotten_takes_part_and_is_mended() {
+    // What follows it is of its term, or of a later one.
+    for leader in [1, 2] {
+        let mut cluster = Cluster::new(3);
+        cluster.elect(1);
+        cluster.run(SECOND);
+        if leader != 1 {
+            let_lead(&mut cluster, leader);
+        }
+        let answer = cluster.ask(leader, produce("a"));
+        assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
+        cluster.run(SECOND);
+        cluster.restart_with_first_entry_rotten(3, "groups/5/0000000001.log");
+        assert_eq!(cluster.report(3).gauges.quarantined, 1);
+        assert_eq!(cluster.report(3).gauges.replicas, 1);
+        cluster.run_until(|cluster| cluster.report(3).gauges.quarantined == 0);
+        let_lead(&mut cluster, 3);
+        assert!(serves_all(&mut cluster, 3), "led by {leader}");
+    }
+}
+
 #[test]
 fn it_is_each_ones_turn_until_one_is_whole() {
     let mut cluster = damaged(&[1, 2]);

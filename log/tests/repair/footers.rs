@@ -4,7 +4,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use super::scrub::{fast, pass, scrubbing};
-use super::{IMAGES_MAX, Rot, is_whole, place_of, rot, sealed_files, sealed_paths, take_wanted};
+use super::{
+    IMAGES_MAX, Rot, files_with, is_whole, place_of, rot, sealed_files, sealed_paths, take_wanted,
+};
 use crate::common::meddling::{Fate, Meddling};
 use crate::common::{GROUP, Node, open_disk, open_with};
 use highwater_log::storage::{CrashImages, Granularity, MemoryDisk, MemoryStorage, Op, Storage};
@@ -83,6 +85,23 @@ fn a_hole_is_filled_though_its_files_footer_is_bad_too() {
         assert!(node.read(GROUP, index, 1).is_err(), "{context}");
         ends_whole(node, &disk, &healthy, &context);
     }
+}
+
+/// Seed 1963 of the simulator. A disk has put frames of the file in the place of its footer, and lost others.
+#[test]
+fn frames_in_the_place_of_a_footer_end_no_hole() {
+    let healthy = files_with(20, |index| if index == 2 { 100 } else { 7_000 });
+    let (path, from) = place_of(&healthy, 2);
+    let [from, to] = [from, place_of(&healthy, 3).1].map(|at| usize::try_from(at).unwrap());
+    let (disk, contents) = (healthy.fork(), healthy.contents(&path).unwrap());
+    rot(&disk, 1, Rot::Header);
+    let mut node = scrubbing(&disk);
+    let last_block = len_of(&disk, &path) - BLOCK;
+    disk.corrupt(&path, last_block, &[0; 4_096]).unwrap();
+    disk.corrupt(&path, last_block, &contents[from..to])
+        .unwrap();
+    assert!(node.read(GROUP, 1, 1).is_err());
+    ends_whole(node, &disk, &healthy, &path);
 }
 
 /// The seal writes into the copy and trims it, which a mapping of it would forbid. The mapping is made as late as

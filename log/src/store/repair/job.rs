@@ -281,6 +281,13 @@ impl RepairJob {
         self.segment.sealed.is_some() && self.footer.is_none()
     }
 
+    /// Where the frames of such a file end. What lies behind might pass for a frame, or for a good footer with
+    /// the sums of other bytes.
+    fn kept_end(&self) -> Option<u64> {
+        let sealed = self.segment.sealed.filter(|_| self.footer.is_none());
+        sealed.map(|(_, written_end)| written_end)
+    }
+
     /// Whether entries are awaited.
     pub(super) fn is_waiting(&self) -> bool {
         self.phase == Phase::Waiting
@@ -641,7 +648,7 @@ impl RepairJob {
             start,
             end,
             data_end: self.footer.as_ref().map(|footer| footer.data_end),
-            len: self.found_len,
+            len: self.kept_end().unwrap_or(u64::MAX).min(self.found_len),
         };
         self.survey = Some(Survey::new(&of, self.segment.unseen.clone()));
         self.read(Phase::Surveying, first_frame, first_frame + STEP_BYTES)
@@ -717,11 +724,7 @@ impl RepairJob {
             .as_ref()
             .map_or(0, |footer| u64_of(footer.encoded_len(usize_of(self.align))));
         let end = self.len - footer_len;
-        // What is left of a bad footer might pass for a good one, with the sums of other bytes.
-        let kept_end = match facts.sealed {
-            Some((_, written_end)) if self.footer.is_none() => written_end,
-            _ => end,
-        };
+        let kept_end = self.kept_end().unwrap_or(end);
         let gaps = std::mem::take(&mut self.gaps).into_iter();
         let fillers =
             gaps.map(|gap| Filler::new(self.group, facts.salt, self.len, gap, &facts.indexed));

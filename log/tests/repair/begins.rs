@@ -1,12 +1,16 @@
 //! The `begin` of a file is bad: it is made anew, or its entries are kept without it.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use super::scrub::{pass, scrubbing};
-use super::{based_files, files_of, is_whole, place_of, repair, sealed_files, sealed_paths};
-use crate::common::{GROUP, Recover, format, open_disk, small_files};
+use super::{
+    Rot, based_files, files_of, is_whole, place_of, repair, rot, sealed_files, sealed_paths,
+};
+use crate::common::meddling::{Fate, Meddling};
+use crate::common::{GROUP, Recover, config, format, open_disk, open_with, small_files};
 use highwater_log::Damage;
-use highwater_log::storage::MemoryDisk;
+use highwater_log::storage::{MemoryDisk, Op};
 
 /// What may become of the block that a file's `begin` lies in.
 #[derive(Debug, Clone, Copy)]
@@ -157,4 +161,31 @@ fn a_base_that_has_lost_its_state_keeps_its_entries() {
         let quarantine = recovered.group(GROUP).quarantine.as_ref();
         assert!(quarantine.is_some_and(|it| it.reaches_end), "{context}");
     }
+}
+
+/// Seed 3773 of the followers. The start and the repair's first look get a wrong bit, and the next read none.
+#[test]
+fn a_base_that_was_only_misread_is_kept() {
+    let healthy = based_files();
+    let (disk, path) = (healthy.fork(), sealed_paths(&healthy).swap_remove(0));
+    rot(&disk, 52, Rot::Body);
+    rot_begin(&disk, &path, BeginRot::Flip);
+    let looks = Cell::new(None);
+    let storage = Meddling::new(&disk, |op| {
+        // Only a repair reads so much at once.
+        if matches!(*op, Op::Read { offset: 4_096, len, .. } if len >= 256 << 10) {
+            looks.set(looks.get().map(|it| it + 1));
+            if looks.get() == Some(2) {
+                rot_begin(&disk, &path, BeginRot::Flip);
+            }
+        }
+        Fate::Done
+    });
+    let (mut node, _) = open_with(storage, config()).unwrap();
+    looks.set(Some(0));
+    assert!(node.read(GROUP, 52, 1).is_err());
+    assert_eq!(repair(&mut node, &healthy), []);
+    assert_eq!(node.store.counters().repaired_files, 1);
+    drop(node);
+    is_whole(&disk, &healthy, &path);
 }

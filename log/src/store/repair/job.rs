@@ -27,9 +27,9 @@ use crate::storage::{FileId, Op, Output, Preparation, StorageError};
 /// multiple of the verified block.
 pub(super) const STEP_BYTES: u64 = 4 * VERIFIED_BLOCK as u64;
 
-/// How often a footer is read before it is given up. It may be all that knows of its owner's state, and what
+/// How often a footer or a base is read before it is given up. It may be all that knows of its owner's state, and what
 /// a disk gives wrong once it may give right the next time.
-const FOOTER_READS_MAX: u8 = 3;
+const STATE_READS_MAX: u8 = 3;
 
 /// What comes next.
 pub(super) enum Step {
@@ -100,6 +100,7 @@ pub(in crate::store) struct RepairJob {
     footer: Option<Box<Footer>>,
     footer_reads: u8,
     survey: Option<Survey>,
+    surveys: u8,
     front: Front,
     gaps: Vec<Gap>,
     copying: Option<Copying>,
@@ -179,6 +180,7 @@ impl RepairJob {
             footer: None,
             footer_reads: 0,
             survey: None,
+            surveys: 0,
             front: Front::Kept,
             gaps: Vec::new(),
             copying: None,
@@ -230,6 +232,7 @@ impl RepairJob {
             footer: None,
             footer_reads: 0,
             survey: None,
+            surveys: 0,
             front: Front::Kept,
             gaps: vec![Gap {
                 before,
@@ -590,7 +593,7 @@ impl RepairJob {
     /// Looks for the footer, once more if it was bad. In the end the file is taken without.
     fn read_trailer(&mut self) -> Step {
         let is_whole = self.found_len >= self.align && self.found_len.is_multiple_of(self.align);
-        if !is_whole || self.footer_reads == FOOTER_READS_MAX {
+        if !is_whole || self.footer_reads == STATE_READS_MAX {
             (self.segment.end, _) = self.segment.sealed.expect("others have no footer");
             return self.begin_survey();
         }
@@ -650,6 +653,7 @@ impl RepairJob {
             data_end: self.footer.as_ref().map(|footer| footer.data_end),
             len: self.kept_end().unwrap_or(u64::MAX).min(self.found_len),
         };
+        self.surveys += 1;
         self.survey = Some(Survey::new(&of, self.segment.unseen.clone()));
         self.read(Phase::Surveying, first_frame, first_frame + STEP_BYTES)
     }
@@ -667,6 +671,7 @@ impl RepairJob {
             return Step::Surveyed;
         }
         match self.make_front() {
+            Some(Front::Void(..)) if self.surveys < STATE_READS_MAX => self.begin_survey(),
             Some(front) => {
                 self.front = front;
                 Step::Surveyed

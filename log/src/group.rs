@@ -382,6 +382,12 @@ impl Group {
         .collect()
     }
 
+    /// Whether an entry lies in a hole that a start has found, so that its term is a guess.
+    pub(crate) fn is_unseen(&self, index: LogIndex) -> bool {
+        let mut unseen = self.damage.unseen.iter();
+        self.hole_at(index).is_some() && unseen.any(|&(from, to)| (from..=to).contains(&index))
+    }
+
     /// Notes that an entry turned out to be bad. It had been durable: never cut, quarantined.
     pub(crate) fn note_hole(&mut self, index: LogIndex) {
         if index == LogIndex::ZERO || self.hole_at(index).is_some() {

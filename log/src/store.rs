@@ -824,6 +824,14 @@ impl<S: Storage> Store<S> {
         state.is_ok_and(|state| state.position_before(first).is_some())
     }
 
+    /// Whether a hole may hold this entry, whatever [`term_at`](Store::term_at) says: what lies in one that a
+    /// start has found is taken for entries of the term before, and may be of any up to the log's last.
+    #[must_use]
+    pub fn may_hide(&self, group: GroupId, id: EntryId) -> bool {
+        let state = self.group(group);
+        state.is_ok_and(|state| state.is_unseen(id.index) && id.term <= state.end.before.term)
+    }
+
     /// The epoch history of a log.
     ///
     /// # Errors

@@ -208,9 +208,12 @@ impl Partition {
 
 /// Following without a whole log.
 impl Partition {
-    /// Whether an append conflicts right behind a hole: a log is cut behind the entry before, and
-    /// where that ends is known once the hole is filled. The leader has the entry, for the logs
+    /// Whether an append conflicts in a hole or right behind it: a log is cut behind the entry before, and
+    /// where that ends is known once it is supplied. The leader has the entry, for the logs
     /// agree up to there. Until then it hears that this replica is busy, and tries again.
+    ///
+    /// So it does if the conflict may be none, because the hole hides an election. A cut would take what this
+    /// replica has acknowledged, and it would vote for one that lacks that.
     pub(super) fn cannot_cut<S: Storage>(&self, store: &log::Store<S>, message: &Message) -> bool {
         let Message::Append { entries, .. } = message else {
             return false;
@@ -226,7 +229,9 @@ impl Partition {
             .find(|id| term_at(id.index) != Some(id.term));
         conflict
             .filter(|id| end.is_ok_and(|end| id.index <= end))
-            .is_some_and(|id| !store.can_cut(self.group, id.index))
+            .is_some_and(|id| {
+                store.may_hide(self.group, id) || !store.can_cut(self.group, id.index)
+            })
     }
 }
 

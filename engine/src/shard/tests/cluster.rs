@@ -734,6 +734,24 @@ impl Cluster {
         }
     }
 
+    /// The power fails, and one file has lost all between the entries with the values `after` and `before`.
+    pub(super) fn restart_without_between(&mut self, number: u32, after: &str, before: &str) {
+        self.restart_on(number, |disk| {
+            let mut spans = disk.files().into_iter().filter_map(|path| {
+                let contents = disk.contents(&path).unwrap();
+                let find = |value: &str| {
+                    let mut places = contents.windows(value.len());
+                    places.position(|it| it == value.as_bytes())
+                };
+                // Clear of both frames, and within the headers or bodies beside them.
+                Some((find(after)? + after.len() + 16, find(before)? - 160, path))
+            });
+            let (from, to, path) = spans.next().expect("one file has both");
+            let zeros = vec![0; to - from];
+            disk.corrupt(&path, from as u64, &zeros).unwrap();
+        });
+    }
+
     /// The power fails, and a file holds nothing but zeros behind its first block when it comes
     /// back.
     pub(super) fn restart_with_zeros(&mut self, number: u32, path: &str) {

@@ -340,6 +340,42 @@ fn a_hole_across_the_end_of_what_others_have_is_left_by_a_base() {
     outgrows_its_hole(cluster);
 }
 
+/// The entries of that hole are taken for ones of the term before, so the leader's seem to conflict with them.
+/// They are committed, and only one other replica has them.
+#[test]
+fn a_hole_that_hides_an_election_is_not_cut_for_what_it_held() {
+    let large = "x".repeat(400_000);
+    let mut cluster = Cluster::new(3);
+    // Files become large enough for a hole of more than one append.
+    for _ in 0..8 {
+        produced(cluster.ask(1, produce(&large)));
+    }
+    produced(cluster.ask(1, produce("before the hole")));
+    cluster.cut(3);
+    let_lead(&mut cluster, 2);
+    let_lead(&mut cluster, 1);
+    for _ in 0..3 {
+        produced(cluster.ask(1, produce(&large)));
+    }
+    let committed = cluster.status(1).commit_index;
+    cluster.drop_appends(true);
+    cluster.submit(1, produce("behind the hole"));
+    cluster.cut(1);
+    cluster.restart_without_between(1, "before the hole", "behind the hole");
+    cluster.mend(3);
+    assert_eq!(cluster.run_until_led_by_other(1), 2);
+    cluster.drop_appends(false);
+    cluster.run(SECOND);
+    cluster.mend(1);
+    cluster.run_until(|cluster| {
+        let status = cluster.status(1);
+        assert!(status.last_index >= committed, "it might vote for less");
+        status.commit_index > committed && cluster.report(1).gauges.quarantined == 0
+    });
+    let_lead(&mut cluster, 1);
+    assert!(serves_all(&mut cluster, 1));
+}
+
 #[test]
 fn a_log_is_whole_when_one_hole_is_filled_and_the_other_cut() {
     let mut cluster = Cluster::new(3);

@@ -459,6 +459,9 @@ impl Group {
         holes.dedup();
         self.damage.holes = holes;
         self.damage.unseen = self.unseen();
+        if self.damage.unseen.is_empty() {
+            self.damage.forks.clear();
+        }
         if self.is_quarantined_to_end() {
             return false;
         }

@@ -817,7 +817,8 @@ impl<S: Storage> Store<S> {
     }
 
     /// Whether it is known where the entry before `first` ends, so that the log can be cut there:
-    /// not if that entry is missing, and before the commit index mostly not.
+    /// before the commit index mostly not. In a hole that a start has found it is only where another replica's log
+    /// may leave this one, once that has [supplied](Store::supply) its entries up to there.
     #[must_use]
     pub fn can_cut(&self, group: GroupId, first: LogIndex) -> bool {
         let state = self.group(group);

@@ -1,10 +1,11 @@
 //! What a group knows of its bad files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use highwater_record::Vacant;
 
+use crate::entry::Position;
 use crate::ids::{LogIndex, Sequence};
 
 /// What is bad, and how far its repair is. Vacant on a sound disk.
@@ -14,6 +15,9 @@ pub(crate) struct KnownDamage {
     pub(crate) holes: Vec<(LogIndex, LogIndex)>,
     /// The holes that the start has found: nobody knows their terms and producers.
     pub(crate) unseen: Vec<(LogIndex, LogIndex)>,
+    /// Places in those holes where the log of a replica that has supplied them may leave this one, by the
+    /// entry before. At most one for each such log.
+    pub(crate) forks: BTreeMap<LogIndex, Position>,
     /// Files of which something is bad, entries or not.
     pub(crate) suspects: BTreeSet<Sequence>,
     /// The file whose repair was given up last: others have their turn first.

@@ -73,8 +73,19 @@ impl Marks {
         self.runs[self.run_at(index)?].at(index)
     }
 
+    /// Forgets all behind a place, which may lie in a hole, or before all that is known.
+    pub(crate) fn end_with(&mut self, end: &Position) {
+        if self.run_at(end.before.index).is_none() {
+            *self = Marks::new(*end);
+        }
+        self.cut(end.first());
+        if self.at(end.before.index).is_none() {
+            self.skip_to(end);
+        }
+    }
+
     /// Forgets entries from `first` on.
-    pub(crate) fn cut(&mut self, first: LogIndex) {
+    fn cut(&mut self, first: LogIndex) {
         while self.runs.len() > 1 && self.last_mut().base.before.index >= first {
             self.runs.pop();
         }

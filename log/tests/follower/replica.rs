@@ -41,6 +41,7 @@ struct Life {
     taken_back: Vec<(WriteId, LogIndex)>,
     closed: VecDeque<(Sequence, LogIndex)>,
     tickets: u64,
+    supplies: usize,
     /// The entry that each answer is to begin with.
     reads: BTreeMap<Ticket, LogIndex>,
     /// What each is to find, if the log had that, had no hole, and has lost nothing since.
@@ -68,7 +69,10 @@ impl Replica {
         let matched = self.matched();
         if matched < self.log.len() {
             let first = self.log[matched].id.index;
-            if !node.store.can_cut(self.group, first) {
+            // Consensus goes by the terms that the store tells, which in a hole may be too low.
+            let kept = end_of(&self.log[..matched]).before;
+            let term = node.store.term_at(self.group, kept.index).unwrap();
+            if !node.store.can_cut(self.group, first) || term.is_some_and(|it| it != kept.term) {
                 return;
             }
             self.log.truncate(matched);
@@ -192,10 +196,11 @@ impl Replica {
                 self.check_search(ticket, result.clone());
             }
             Event::EntriesWanted { group, from, last } if group == self.group => {
-                let wanted = self
-                    .log
-                    .get(count(from) - 1..count(last).min(self.log.len()));
-                // Refused if the log was cut meanwhile; a repair that never ends is found in the end.
+                // The leader and a replica with the same log take turns.
+                self.life.supplies += 1;
+                let log = [&self.log, &self.peers.log][self.life.supplies % 2];
+                let wanted = log.get(count(from) - 1..count(last).min(log.len()));
+                // Refused if it is of another log; a repair that never ends is found in the end.
                 let _ = node.store.supply(group, wanted.unwrap_or_default());
             }
             Event::Alarm(ref alarm) if alarm.group == Some(self.group) => {

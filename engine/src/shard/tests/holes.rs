@@ -319,19 +319,51 @@ fn an_only_replica_serves_all_but_its_hole_until_that_expires() {
     }
 }
 
-/// Nobody can fill such a hole, and so it cannot be cut either.
-#[test]
-fn a_hole_across_the_end_of_what_others_have_is_left_by_a_base() {
-    let mut cluster = Cluster::new(3);
-    cluster.configure(keeping(None));
-    produced(cluster.ask(1, produce("rotten, and held by all")));
+/// Node 1 leads. It takes one more batch that all have, and two that only it has; then it is cut off.
+fn left_with_a_tail(cluster: &mut Cluster) {
+    produced(cluster.ask(1, produce_as(7, 0)));
     cluster.drop_appends(true);
-    cluster.submit(1, produce("rotten, and held by one"));
-    cluster.submit(1, produce("held by one"));
+    cluster.submit(1, produce(&"lost, and held by one".repeat(10)));
+    cluster.submit(1, produce("behind the hole"));
     cluster.cut(1);
     cluster.run(SECOND);
     cluster.drop_appends(false);
-    cluster.restart_rotten(1, "groups/5/0000000001.log", b"rotten");
+}
+
+/// Seeds 2345 and 12596 of the simulator. Nobody can fill that hole to its end.
+#[test]
+fn a_hole_across_the_end_of_what_others_have_is_cut_there() {
+    let mut cluster = Cluster::new(3);
+    produced(cluster.ask(1, produce("before the hole")));
+    left_with_a_tail(&mut cluster);
+    cluster.restart_without_between(1, "before the hole", "behind the hole");
+    assert_eq!(cluster.report(1).gauges.quarantined, 1);
+    let leader = cluster.run_until_led_by_other(1);
+    cluster.mend(1);
+    cluster.run_until(|cluster| cluster.report(1).gauges.quarantined == 0);
+    assert_eq!(produced(cluster.ask(leader, produce("after"))), 2);
+    for _ in 0..2 {
+        cluster.run(SECOND);
+        let_lead(&mut cluster, 1);
+        assert_eq!(produced(cluster.ask(1, produce_as(7, 0))), 1, "a retry");
+        assert_eq!(cluster.status(1).high_watermark.0, 3);
+        assert!(serves_all(&mut cluster, 1));
+        let_lead(&mut cluster, leader);
+        cluster.restart(1);
+        assert_eq!(cluster.report(1).gauges.quarantined, 0);
+    }
+}
+
+/// Where the leader's log leaves that hole is not known for sure, so it is neither filled nor cut.
+#[test]
+fn such_a_hole_that_hides_an_election_too_is_left_by_a_base() {
+    let mut cluster = Cluster::new(3);
+    cluster.configure(keeping(None));
+    produced(cluster.ask(1, produce("before the hole")));
+    let_lead(&mut cluster, 2);
+    let_lead(&mut cluster, 1);
+    left_with_a_tail(&mut cluster);
+    cluster.restart_without_between(1, "before the hole", "behind the hole");
     let leader = cluster.run_until_led_by_other(1);
     cluster.mend(1);
     cluster.run(SECOND);

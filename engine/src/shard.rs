@@ -248,6 +248,12 @@ impl<S: Storage, V: Service> Shard<S, V> {
         self.store.has_unflushed() && self.outputs.iter().any(is_frame)
     }
 
+    /// Its logs, for the simulator to judge.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn store(&self) -> &Store<S> {
+        &self.store
+    }
+
     /// Whether the node has written entries of late, so that more are expected ([`Store::writes_go_on`]).
     #[must_use]
     pub fn writes_go_on(&self) -> bool {

@@ -8,6 +8,7 @@ mod embedded;
 mod faults;
 mod finish;
 mod hindrance;
+mod mending;
 mod nodes;
 mod observe;
 mod report;
@@ -236,7 +237,7 @@ impl World {
     }
 
     /// Runs to the end: faults for a while, then none until everything has come to rest, then
-    /// every replica is read and the clients' history judged.
+    /// every replica is read, the clients' history judged, and what is damaged left to be mended.
     #[must_use]
     pub fn run(mut self) -> Outcome {
         let result = self.run_phases();
@@ -271,7 +272,8 @@ impl World {
             || self.describe_unrest(),
         )?;
         self.read_replicas()?;
-        self.judge_history()
+        self.judge_history()?;
+        self.await_mending()
     }
 
     /// Planned faults are over, those by chance go on: a run that has proved little is given time.

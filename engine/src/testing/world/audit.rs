@@ -189,22 +189,27 @@ impl World {
     }
 
     /// Whether clients are done, every replica has told all that the leader has committed, and
-    /// no replica is where it should not be.
+    /// no replica is where it should not be. A node that is damaged may be down or behind.
     pub(super) fn is_at_rest(&self) -> bool {
+        self.is_at_rest_but_for(&self.damaged)
+    }
+
+    /// The same, whatever these nodes do.
+    pub(super) fn is_at_rest_but_for(&self, excused: &BTreeSet<NodeId>) -> bool {
         let placed = self.placed();
         self.clients.iter().all(|seated| seated.client.is_done())
             && self.nodes.values().all(|node| node.stopping.is_none())
             && placed
                 .iter()
-                .all(|(group, nodes)| self.is_settled(*group, nodes))
-            && self.nodes.values().all(|node| {
-                // A node that is damaged need not start.
-                has_only(node, &placed) || self.damaged.contains(&node.id)
-            })
+                .all(|(group, nodes)| self.is_settled(*group, nodes, excused))
+            && self
+                .nodes
+                .values()
+                .all(|node| has_only(node, &placed) || excused.contains(&node.id))
     }
 
-    fn is_settled(&self, group: GroupId, nodes: &[NodeId]) -> bool {
-        let whole = nodes.iter().filter(|node| !self.damaged.contains(node));
+    fn is_settled(&self, group: GroupId, nodes: &[NodeId], excused: &BTreeSet<NodeId>) -> bool {
+        let whole = nodes.iter().filter(|node| !excused.contains(node));
         let mut ends = whole.map(|id| {
             let status = self.nodes[id].status(group)?;
             let audited = self.audited.get(&(*id, group)).copied();

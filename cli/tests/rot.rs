@@ -7,7 +7,7 @@ mod cluster;
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::os::unix::fs::{FileExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ fn a_node_whose_files_have_rotted_repairs_itself() {
 }
 
 /// Nobody but root can do that. Whoever reads there meets an error in place of zeros, and the node no
-/// signal that ends it; at its next start it has the file repaired.
+/// signal that ends it; it has the file repaired then, or at its next start if nobody has read there.
 #[test]
 fn f27_a_sealed_file_that_is_cut_short_while_it_is_mapped_is_no_signal_and_no_zeros() {
     let mut cluster = Cluster::start(&["node.shards=2", "limits.tail_cache_bytes=65536"]);
@@ -83,7 +83,7 @@ fn f27_a_sealed_file_that_is_cut_short_while_it_is_mapped_is_no_signal_and_no_ze
     let victim = (0..3).find(|&node| maps(&cluster, node));
     let victim = victim.expect("a leader reads its sealed files from their mappings");
     let cut = cut_short(&cluster.node(victim).data());
-    assert!(cut > 0);
+    assert!(!cut.is_empty());
     for partition in 0..PARTITIONS {
         let topic = topic.clone();
         let at = TopicPartition { topic, partition };
@@ -98,10 +98,8 @@ fn f27_a_sealed_file_that_is_cut_short_while_it_is_mapped_is_no_signal_and_no_ze
     cluster.node(victim).stop();
     cluster.node(victim).start();
     wait_for("the files to be repaired", || {
-        let counters = &cluster.counters()[victim];
-        let number = |name: &str| counters[name].as_u64();
-        let is_whole = number("repaired_files") >= Some(cut) && number("quarantined") == Some(0);
-        is_whole.then_some(())
+        let has_grown = |(path, len): &(PathBuf, u64)| fs::metadata(path).unwrap().len() > *len;
+        (cut.iter().all(has_grown) && cluster.counters()[victim]["quarantined"] == 0).then_some(())
     });
     assert_eq!(check_records(&client, &topic, &acknowledged), records);
     cluster.verify_stopped();
@@ -139,9 +137,9 @@ fn f19_a_node_starts_with_a_file_that_it_cannot_read_and_rejoins() {
     assert_eq!(log_verify(&own, Some(&other)), Some(0));
 }
 
-/// Cuts the first sealed file of each partition to half its length; how many.
-fn cut_short(data: &Path) -> u64 {
-    let mut cut = 0;
+/// Cuts the first sealed file of each partition to half its length; which, and how long they are now.
+fn cut_short(data: &Path) -> Vec<(PathBuf, u64)> {
+    let mut cut = Vec::new();
     for group in fs::read_dir(data.join("groups")).unwrap() {
         let group = group.unwrap();
         if group.file_name() == "0" {
@@ -156,10 +154,10 @@ fn cut_short(data: &Path) -> u64 {
         let before = fs::metadata(&path).unwrap().permissions();
         fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
         let file = OpenOptions::new().write(true).open(&path).unwrap();
-        let half = file.metadata().unwrap().len() / 2;
-        file.set_len(half.next_multiple_of(4_096)).unwrap();
+        let half = (file.metadata().unwrap().len() / 2).next_multiple_of(4_096);
+        file.set_len(half).unwrap();
         fs::set_permissions(&path, before).unwrap();
-        cut += 1;
+        cut.push((path, half));
     }
     cut
 }

@@ -251,6 +251,16 @@ mod tests {
         (0..20).filter(known).collect()
     }
 
+    /// The next leader may cut further back.
+    #[test]
+    fn an_end_in_a_hole_keeps_what_lies_before() {
+        for (end, left) in [(7, &[3, 4, 5, 6, 7][..]), (5, &[3, 4, 5]), (1, &[1])] {
+            let mut marks = holed();
+            marks.end_with(&position(end));
+            assert_eq!(known(&marks), left);
+        }
+    }
+
     #[test]
     fn both_sides_of_a_hole_are_known() {
         assert_eq!(known(&holed()), [3, 4, 5, 6, 8, 9, 10, 11]);

@@ -1,5 +1,6 @@
 //! What a [`Raft`](crate::Raft) is made from: its configuration, and what the disk remembers.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::error::ConfigError;
@@ -102,6 +103,13 @@ pub struct Restored {
     /// For each term with entries behind `before`, in ascending order, its first index. A term
     /// that began at or before `before` may be given with an index at or before it.
     pub epochs: Vec<(Term, LogIndex)>,
+    /// Unreadable entries whose terms nobody has seen, so that `epochs` only guesses them: ascending, apart
+    /// from each other, and before `last`. A guess may be too low, since a hole may hide an election.
+    ///
+    /// Such an entry is never named to a peer or compared with a peer's, and is never the commit index. A leader
+    /// that has an entry behind it vouches for it. For one that has none the whole run is cut, see
+    /// [`Output::QuarantineBegun`](crate::Output::QuarantineBegun).
+    pub unseen: Vec<RangeInclusive<LogIndex>>,
     /// The last index of the log, of which everything is synced; under [`Quarantine::ToEnd`] the
     /// last verified one, the entry before its first hole.
     pub last: LogIndex,
@@ -123,9 +131,8 @@ pub enum Quarantine {
     /// A hole with a verified tail behind it. The node votes by its last entry, acknowledges
     /// nothing from the hole on until that is known to be committed, and campaigns last.
     ///
-    /// The epoch history must be right for the hole too (from the entries on both sides of it,
-    /// if they have the same term, or from a footer): a wrong term would look like a conflict
-    /// and have the verified tail cut. If it is not known, say [`Quarantine::ToEnd`].
+    /// The epoch history must be right for the hole too, or [`Restored::unseen`] must name it: a wrong
+    /// term would make equal logs seem to differ, and different ones seem equal.
     Hole {
         /// The first unreadable index.
         first: LogIndex,

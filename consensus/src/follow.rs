@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::error::MessageError;
 use crate::message::{AppendOutcome, Lane, Message};
 use crate::output::Output;
+use crate::quarantine::Health;
 use crate::raft::Raft;
 use crate::role::{Follower, Following, Role};
 use crate::types::{EntryId, EntryMeta, LogIndex, NodeId, Session, Term};
@@ -23,6 +24,11 @@ impl Append {
     /// The last entry of it, `previous` if it has none.
     fn last(&self) -> EntryId {
         self.entries.last().map_or(self.previous, |entry| entry.id)
+    }
+
+    /// `previous`, and its entries.
+    fn ids(&self) -> impl Iterator<Item = EntryId> {
+        std::iter::once(self.previous).chain(self.entries.iter().map(|entry| entry.id))
     }
 
     /// Whether its entries follow one another, none of a later term than its sender's.
@@ -48,7 +54,9 @@ enum Verdict {
     Take { skip: usize, matched: LogIndex },
     /// They do not agree before its first entry; this is what is here.
     Refuse { at: EntryId, first: LogIndex },
-    /// It contradicts what is committed.
+    /// Nothing shows whether they agree in the unseen entries that begin here.
+    Unknown { first: LogIndex },
+    /// It contradicts what is committed, or what its sender has shown to be in both logs.
     Diverge { index: LogIndex },
 }
 
@@ -102,6 +110,10 @@ impl Raft {
             self.refuse(from, append.window, AppendOutcome::Busy { last });
             return Ok(());
         }
+        self.obey(from, append)
+    }
+
+    fn obey(&mut self, from: NodeId, append: Append) -> Result<(), MessageError> {
         match self.judge(&append) {
             Verdict::Take { skip, matched } => {
                 self.take(append.entries.into_iter().skip(skip).collect());
@@ -110,6 +122,11 @@ impl Raft {
             Verdict::Refuse { at, first } => {
                 let conflict = AppendOutcome::Conflict { at, first };
                 self.refuse(from, append.window, conflict);
+            }
+            Verdict::Unknown { first } => {
+                self.give_up_from(first);
+                // Once more at most: all that it names before `first` agrees.
+                return self.obey(from, append);
             }
             Verdict::Diverge { index } => return Err(self.diverged(from, index)),
         }
@@ -142,24 +159,57 @@ impl Raft {
     fn judge(&self, append: &Append) -> Verdict {
         let before = self.tail.before();
         let previous = append.previous;
+        let shown = self.shown_through(append.ids());
+        let agrees = |id: EntryId| self.agrees(id, shown);
+        if let Some(first) = self.first_unknown(append.ids(), shown) {
+            return Verdict::Unknown { first };
+        }
         if previous.index > self.tail.last().index
-            || (previous.index >= before.index
-                && !self.tail.contains(previous)
-                && !mutant!("append without consistency check"))
+            || (!agrees(previous) && !mutant!("append without consistency check"))
         {
             return self.refusal_of(previous);
         }
-        // What lies at or below the log's start is committed, so the leader has it too (P46).
-        let agrees = |id: EntryId| id.index < before.index || self.tail.contains(id);
         let mut skip = append.entries.iter().take_while(|e| agrees(e.id)).count();
         if mutant!("append truncates matching suffix") {
             skip = 0;
         }
         let matched = append.last().index.max(before.index);
         match append.entries.get(skip).map(|entry| entry.id.index) {
-            Some(index) if index <= self.commit => Verdict::Diverge { index },
+            Some(index) if index <= shown => Verdict::Diverge { index },
             _ => Verdict::Take { skip, matched },
         }
+    }
+
+    /// Through where the logs are shown to agree, now that the leader has named these entries of its own:
+    /// below an entry that both have they are the same (paper, section 5.3).
+    fn shown_through(&self, named: impl IntoIterator<Item = EntryId>) -> LogIndex {
+        let matched = self.following.map_or(LogIndex::ZERO, |it| it.matched);
+        let is_here = |id: &EntryId| self.tail.contains(*id) && !self.tail.is_unseen(id.index);
+        let last = self.tail.last().index;
+        let named = named.into_iter().take_while(|id| id.index <= last);
+        let common = named.filter(is_here).map(|id| id.index);
+        common.fold(matched.max(self.commit), LogIndex::max)
+    }
+
+    /// Whether an entry of the leader is known to be in this log, or to have been: what lies below the
+    /// log's start is committed, so the leader has it too (P46).
+    fn agrees(&self, id: EntryId, shown: LogIndex) -> bool {
+        if self.tail.is_unseen(id.index) {
+            let is_guessed = mutant!("a guessed term matches") && self.tail.contains(id);
+            return id.index <= shown || is_guessed;
+        }
+        id.index < self.tail.before().index || self.tail.contains(id)
+    }
+
+    /// Where the run of unseen entries begins, if the first named one that is not known to agree lies in one.
+    /// A leader probes from its end, so it comes there only if it lacks the entry behind that run.
+    fn first_unknown(
+        &self,
+        named: impl IntoIterator<Item = EntryId>,
+        shown: LogIndex,
+    ) -> Option<LogIndex> {
+        let other = named.into_iter().find(|&id| !self.agrees(id, shown))?;
+        self.tail.unseen_at(other.index).map(|run| *run.start())
     }
 
     fn refusal_of(&self, previous: EntryId) -> Verdict {
@@ -227,8 +277,12 @@ impl Raft {
         if !self.enter_window(session, window) {
             return Ok(());
         }
+        let shown = self.shown_through([before]);
+        if let Some(first) = self.first_unknown([before], shown) {
+            self.give_up_from(first);
+        }
         let goes_back = mutant!("applied goes back on snapshot");
-        if (before.index > self.tail.before().index && !self.tail.contains(before)) || goes_back {
+        if (before.index > self.tail.before().index && !self.agrees(before, shown)) || goes_back {
             if before.index <= self.commit && !goes_back {
                 return Err(self.diverged(from, before.index));
             }
@@ -340,10 +394,13 @@ impl Raft {
             self.stage_cut(self.tail.last().index.next());
         }
         self.end_quarantine();
+        if let Some((first, last)) = self.tail.unseen_span() {
+            self.health = Health::Hole { first, last };
+        }
     }
 
     pub(crate) fn end_quarantine(&mut self) {
-        self.health = crate::quarantine::Health::Whole;
+        self.health = Health::Whole;
         self.outputs.push_back(Output::QuarantineEnded);
         if let Some(following) = &mut self.following {
             following.must_answer = true;

@@ -58,6 +58,7 @@ pub fn check(raft: &Raft) {
         "the log start is not committed"
     );
     assert!(raft.commit <= last.index, "commit behind the log");
+    assert!(!raft.tail.is_unseen(last.index), "the last term is a guess");
     assert!(raft.writes.synced() <= last.index, "synced behind the log");
     assert!(last.term <= raft.hard.term, "an entry of a later term");
     check_following(raft);

@@ -5,7 +5,7 @@ use crate::types::{EntryId, EntryMeta, LogIndex, NodeId, ReadId, Session, Term, 
 
 /// Something for the driver to do, in this order.
 ///
-/// The four kinds of writes carry ascending [`WriteId`]s; the driver applies them in this order,
+/// The five kinds of writes carry ascending [`WriteId`]s; the driver applies them in this order,
 /// an entry becomes durable only after the hard state put out before it (else an entry could
 /// survive whose term is forgotten: P04), and it calls
 /// [`Raft::handle_persisted`](crate::Raft::handle_persisted) when everything up to a write is
@@ -20,6 +20,13 @@ pub enum Output {
         term: Term,
         /// The candidate that has this node's vote in `term`.
         vote: Option<NodeId>,
+    },
+    /// Write that the log is [quarantined to its end](crate::Quarantine::ToEnd), for every start until
+    /// [`Output::QuarantineEnded`]. Like a hard state it is durable before any later write: the next one
+    /// cuts [unseen](crate::Restored::unseen) entries, which this node may have acknowledged.
+    QuarantineBegun {
+        /// The write.
+        write: WriteId,
     },
     /// Append entries at the end of the log. Their bodies are those of the proposal or of the
     /// message that the driver has just handed in; a [`Noop`](crate::EntryKind::Noop) has none.
@@ -104,8 +111,8 @@ pub enum Output {
         /// The node that was to lead.
         to: NodeId,
     },
-    /// The log is whole again: the quarantine that the driver restored is over. It may forget it
-    /// once the writes put out before this are durable.
+    /// The quarantine that the driver restored, or that has begun since, is over. It may forget it
+    /// once the writes put out before this are durable. One to the log's end may leave holes behind.
     QuarantineEnded,
 }
 

@@ -16,7 +16,6 @@ pub(crate) enum Health {
     },
     /// See [`Quarantine::ToEnd`].
     ToEnd {
-        first: LogIndex,
         /// The unreadable entries have been cut away, or replaced by a base.
         is_cut: bool,
         goal: Option<Goal>,
@@ -32,6 +31,12 @@ pub(crate) struct Goal {
 }
 
 impl Health {
+    /// How a quarantine to the log's end begins.
+    pub(crate) const TO_END: Health = Health::ToEnd {
+        is_cut: false,
+        goal: None,
+    };
+
     /// What was restored, in a log that ends with `last`.
     pub(crate) fn restore(quarantine: Quarantine, last: LogIndex) -> Result<Health, &'static str> {
         match quarantine {
@@ -43,11 +48,7 @@ impl Health {
             Quarantine::ToEnd { first } if first != last.next() => {
                 Err("the verified log does not end where the hole begins")
             }
-            Quarantine::ToEnd { first } => Ok(Health::ToEnd {
-                first,
-                is_cut: false,
-                goal: None,
-            }),
+            Quarantine::ToEnd { .. } => Ok(Health::TO_END),
         }
     }
 
@@ -95,11 +96,7 @@ impl Health {
                 first,
                 last: last.min(cut.previous()),
             },
-            Health::ToEnd { first, goal, .. } => Health::ToEnd {
-                first,
-                is_cut: true,
-                goal,
-            },
+            Health::ToEnd { goal, .. } => Health::ToEnd { is_cut: true, goal },
             Health::Whole => Health::Whole,
         }
     }

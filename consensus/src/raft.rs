@@ -1,6 +1,7 @@
 //! One member of one group: [`Raft`], its state and its calls.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,10 +82,13 @@ impl Raft {
         let Restored {
             before,
             epochs,
+            unseen,
             last,
             ..
         } = &restored;
-        let tail = Tail::restore(*before, epochs, *last, config.tail_entries_max)
+        let mut tail = Tail::restore(*before, epochs, *last, config.tail_entries_max)
+            .map_err(ConfigError::Restored)?;
+        tail.learn_epochs(epochs, unseen)
             .map_err(ConfigError::Restored)?;
         let health = Health::restore(restored.quarantine, *last).map_err(ConfigError::Restored)?;
         let staged_hard = HardState {
@@ -395,7 +399,7 @@ impl Raft {
     }
 
     /// The log now starts at `first`: what lies before it is gone, or going. A lower one than
-    /// before changes nothing.
+    /// before changes nothing. The epoch history must be right for the entry before `first`.
     ///
     /// # Panics
     /// If an entry before `first` is not committed.
@@ -416,20 +420,25 @@ impl Raft {
         self.is_disk_full = full;
     }
 
-    /// Where the terms of this log begin, now that more of it can be read: a hole may have hidden
-    /// an election, and then what lies in it was taken for entries of the term before.
+    /// Where the terms of this log begin, now that more of it can be read, and which entries are still
+    /// [unseen](Restored::unseen).
     ///
     /// # Errors
     ///
     /// [`ConfigError::Restored`] if that is no history of this log; nothing was changed.
-    pub fn handle_history(&mut self, epochs: &[(Term, LogIndex)]) -> Result<(), ConfigError> {
-        let learnt = self.tail.learn_epochs(epochs);
+    pub fn handle_history(
+        &mut self,
+        epochs: &[(Term, LogIndex)],
+        unseen: &[RangeInclusive<LogIndex>],
+    ) -> Result<(), ConfigError> {
+        let learnt = self.tail.learn_epochs(epochs, unseen);
+        self.must_send();
         self.end_call();
         learnt.map_err(ConfigError::Restored)
     }
 
     /// All holes of [`Quarantine::Hole`](crate::Quarantine::Hole) are filled by repaired copies,
-    /// synced.
+    /// synced. What they held is [told](Raft::handle_history) first.
     pub fn handle_repaired(&mut self) {
         if matches!(self.health, Health::Hole { .. }) {
             self.end_quarantine();
@@ -642,6 +651,17 @@ impl Raft {
         }
     }
 
+    /// Cuts a run of unseen entries that begins at `first`, and all behind it. Which of them the leader has
+    /// cannot be told, and any may have been acknowledged: so this node counts no more until it has rejoined.
+    pub(crate) fn give_up_from(&mut self, first: LogIndex) {
+        if !mutant!("unseen entries are cut without a quarantine") {
+            let write = self.writes.hard_state();
+            self.outputs.push_back(Output::QuarantineBegun { write });
+            self.health = Health::TO_END;
+        }
+        self.stage_cut(first);
+    }
+
     /// Replaces the log by an empty one behind `before`.
     pub(crate) fn stage_base(&mut self, before: EntryId) {
         assert!(before.index > self.commit, "a base below commit");
@@ -657,8 +677,13 @@ impl Raft {
         }
     }
 
-    /// Everything up to `index` is decided.
+    /// Everything up to `index` is decided. Unseen entries are committed all at once, with one behind them:
+    /// until then they may have to be [given up](Raft::give_up_from).
     pub(crate) fn commit_through(&mut self, index: LogIndex) {
+        let index = match self.tail.unseen_at(index) {
+            Some(run) if !mutant!("commit amid unseen entries") => run.start().previous(),
+            _ => index,
+        };
         if index > self.commit {
             assert!(index <= self.tail.last().index, "a commit behind the log");
             self.commit = index;

@@ -94,6 +94,7 @@ impl Raft {
             Mode::CatchUp { reading: true } => false,
             Mode::Base { waiting: false } => self.send_base(to),
             _ if is_below_start => self.begin_base(to),
+            _ if !self.can_go_on_at(next) => false,
             Mode::Probe { waiting: false } => self.send_probe(to),
             _ if next > self.tail.last().index => false,
             Mode::Replicate if !self.tail.remembers(next) => {
@@ -104,10 +105,16 @@ impl Raft {
         }
     }
 
+    /// Whether the entry before `next` can be named. If its term is a guess the follower waits until the hole
+    /// is filled: it may have another entry of that term there, and would take it for this one.
+    fn can_go_on_at(&self, next: LogIndex) -> bool {
+        !self.tail.is_unseen(next.previous()) || mutant!("a guessed term is sent")
+    }
+
     /// How large an append [`Raft::send_step`] would send or have read, if the driver allowed it.
     pub(crate) fn next_append_bytes(&self, progress: &Progress) -> Option<u64> {
         let next = progress.next_index;
-        if next > self.tail.last().index {
+        if next > self.tail.last().index || !self.can_go_on_at(next) {
             return None;
         }
         let free = progress.free(self.config.window_bytes_max)?;
@@ -260,7 +267,8 @@ impl Raft {
 
     /// Sends `entries`, which begin at `next_index`, or none.
     fn send_entries(&mut self, to: NodeId, lane: Lane, entries: Vec<EntryMeta>) {
-        let Some(next) = self.progress_of(to).map(|p| p.next_index) else {
+        let next = self.progress_of(to).map(|p| p.next_index);
+        let Some(next) = next.filter(|&next| self.can_go_on_at(next)) else {
             return;
         };
         let previous = self

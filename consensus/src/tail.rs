@@ -1,6 +1,7 @@
 //! What is remembered of the log: where each term begins, and the metas of recent entries.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use crate::types::{EntryId, EntryMeta, LogIndex, Term};
 
@@ -26,7 +27,9 @@ pub(crate) struct Tail {
     before: EntryId,
     /// In ascending order of both numbers; the first begins at `before.index + 1`, unless the
     /// log is empty.
-    epochs: VecDeque<Epoch>,
+    epochs: Vec<Epoch>,
+    /// See [`Restored::unseen`](crate::Restored::unseen); all behind `before`.
+    unseen: Box<[RangeInclusive<LogIndex>]>,
     last: EntryId,
     /// Consecutive, ending at `last`; perhaps none.
     metas: VecDeque<EntryMeta>,
@@ -43,7 +46,8 @@ impl Tail {
     ) -> Result<Tail, &'static str> {
         let mut tail = Tail {
             before,
-            epochs: VecDeque::new(),
+            epochs: Vec::new(),
+            unseen: Box::default(),
             last: before,
             metas: VecDeque::new(),
             metas_max,
@@ -53,16 +57,16 @@ impl Tail {
         }
         for &(term, first) in epochs.iter().filter(|&&(_, first)| first <= last) {
             let first = first.max(before.index.next());
-            match tail.epochs.back_mut() {
+            match tail.epochs.last_mut() {
                 Some(newest) if term <= newest.term || first < newest.first => {
                     return Err("the epoch history does not ascend");
                 }
                 // It began where the next one begins: all of it lies before the log's start.
                 Some(newest) if first == newest.first => newest.term = term,
-                _ => tail.epochs.push_back(Epoch { term, first }),
+                _ => tail.epochs.push(Epoch { term, first }),
             }
         }
-        let Some(oldest) = tail.epochs.front() else {
+        let Some(oldest) = tail.epochs.first() else {
             return if last == before.index {
                 Ok(tail)
             } else {
@@ -78,7 +82,7 @@ impl Tail {
         }
         tail.last = EntryId {
             index: last,
-            term: tail.epochs.back().map_or(before.term, |epoch| epoch.term),
+            term: tail.epochs.last().map_or(before.term, |epoch| epoch.term),
         };
         Ok(tail)
     }
@@ -113,6 +117,21 @@ impl Tail {
     /// Whether this very entry is in the log, `before` included.
     pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.term_at(id.index) == Some(id.term)
+    }
+
+    /// The run of entries around `index` whose terms are guesses.
+    pub(crate) fn unseen_at(&self, index: LogIndex) -> Option<&RangeInclusive<LogIndex>> {
+        self.unseen.iter().find(|run| run.contains(&index))
+    }
+
+    /// Whether the term at `index` is a guess.
+    pub(crate) fn is_unseen(&self, index: LogIndex) -> bool {
+        self.unseen_at(index).is_some()
+    }
+
+    /// The first and the last entry whose terms are guesses.
+    pub(crate) fn unseen_span(&self) -> Option<(LogIndex, LogIndex)> {
+        Some((*self.unseen.first()?.start(), *self.unseen.last()?.end()))
     }
 
     /// The first index of the term of the entry at `index`, as far as the log reaches back.
@@ -152,9 +171,9 @@ impl Tail {
     pub(crate) fn push(&mut self, meta: EntryMeta) {
         assert_eq!(meta.id.index, self.last.index.next(), "a gap in the log");
         assert!(meta.id.term >= self.last.term, "terms fall along the log");
-        let newest = self.epochs.back().map(|epoch| epoch.term);
+        let newest = self.epochs.last().map(|epoch| epoch.term);
         if newest != Some(meta.id.term) {
-            self.epochs.push_back(Epoch {
+            self.epochs.push(Epoch {
                 term: meta.id.term,
                 first: meta.id.index,
             });
@@ -166,32 +185,46 @@ impl Tail {
         self.metas.push_back(meta);
     }
 
-    /// Learns where each term begins, of entries too that it could not see before.
-    pub(crate) fn learn_epochs(&mut self, epochs: &[(Term, LogIndex)]) -> Result<(), &'static str> {
+    /// Learns where each term begins, and of which entries that is still a guess.
+    pub(crate) fn learn_epochs(
+        &mut self,
+        epochs: &[(Term, LogIndex)],
+        unseen: &[RangeInclusive<LogIndex>],
+    ) -> Result<(), &'static str> {
         let found = Tail::restore(self.before, epochs, self.last.index, self.metas_max)?;
         if found.last != self.last {
             return Err("the epoch history does not end with the last entry");
         }
+        let mut seen = self.before.index;
+        for run in unseen {
+            if *run.start() <= seen || run.is_empty() || *run.end() >= self.last.index {
+                return Err("unseen entries do not lie between seen ones");
+            }
+            seen = run.end().next();
+        }
         self.epochs = found.epochs;
+        self.unseen = unseen.into();
         Ok(())
     }
 
     /// Removes all entries from `first` on.
     ///
     /// # Panics
-    /// If `first` is not in the log or directly behind it.
+    /// If `first` is not in the log or directly behind it, or if the log would end with a guess.
     pub(crate) fn cut(&mut self, first: LogIndex) {
         assert!(first > self.before.index, "a cut of what is committed");
         assert!(first <= self.last.index.next(), "a cut behind the log");
-        while self.epochs.back().is_some_and(|e| e.first >= first) {
-            self.epochs.pop_back();
+        assert!(!self.is_unseen(first.previous()), "a cut behind a guess");
+        self.keep_unseen(LogIndex::ZERO, first.previous());
+        while self.epochs.last().is_some_and(|e| e.first >= first) {
+            self.epochs.pop();
         }
         while self.metas.back().is_some_and(|m| m.id.index >= first) {
             self.metas.pop_back();
         }
         self.last = EntryId {
             index: first.previous(),
-            term: self.epochs.back().map_or(self.before.term, |e| e.term),
+            term: self.epochs.last().map_or(self.before.term, |e| e.term),
         };
     }
 
@@ -200,6 +233,7 @@ impl Tail {
         self.before = before;
         self.last = before;
         self.epochs.clear();
+        self.unseen = Box::default();
         self.metas.clear();
     }
 
@@ -209,18 +243,24 @@ impl Tail {
     /// If the entry before `first` is not in the log.
     pub(crate) fn start_at(&mut self, first: LogIndex) {
         let before = self.id_at(first.previous()).expect("it is in the log");
-        while self.epochs.len() > 1 && self.epochs[1].first <= first {
-            self.epochs.pop_front();
-        }
+        let begun = self.epochs.partition_point(|epoch| epoch.first <= first);
+        self.epochs.drain(..begun.saturating_sub(1));
         if before == self.last {
             self.epochs.clear();
-        } else if let Some(oldest) = self.epochs.front_mut() {
+        } else if let Some(oldest) = self.epochs.first_mut() {
             oldest.first = oldest.first.max(first);
         }
         while self.metas.front().is_some_and(|m| m.id.index < first) {
             self.metas.pop_front();
         }
+        self.keep_unseen(first, self.last.index);
         self.before = before;
+    }
+
+    fn keep_unseen(&mut self, first: LogIndex, last: LogIndex) {
+        let runs = self.unseen.iter();
+        let kept = runs.map(|run| first.max(*run.start())..=last.min(*run.end()));
+        self.unseen = kept.filter(|run| !run.is_empty()).collect();
     }
 
     /// Everybody has all entries up to `index`: of their metas only the last few stay.
@@ -299,6 +339,20 @@ mod tests {
             .collect()
     }
 
+    fn run(first: u64, last: u64) -> RangeInclusive<LogIndex> {
+        LogIndex(first)..=LogIndex(last)
+    }
+
+    #[test]
+    fn unseen_entries_lie_between_seen_ones() {
+        let learnt = |unseen: &[_]| log(&[1; 6]).learn_epochs(&epochs(&[(1, 1)]), unseen);
+        assert_eq!(learnt(&[run(1, 2), run(4, 5)]), Ok(()));
+        assert!(learnt(&[run(1, 2), run(3, 4)]).is_err());
+        for wrong in [run(0, 1), run(5, 6), run(3, 2)] {
+            assert!(learnt(&[wrong]).is_err());
+        }
+    }
+
     #[test]
     fn every_index_has_its_term() {
         let tail = log(&[1, 1, 3, 3, 3, 4]);
@@ -327,12 +381,15 @@ mod tests {
         // What a hole over entries 3 and 4 hides.
         let holed = epochs(&[(1, 1), (3, 5), (4, 6)]);
         let mut tail = Tail::restore(EntryId::ZERO, &holed, LogIndex(6), 4).unwrap();
+        tail.learn_epochs(&holed, &[run(3, 4)]).unwrap();
         assert_eq!(terms(&tail), [1, 1, 1, 1, 3, 4]);
-        tail.learn_epochs(&epochs(&[(1, 1), (3, 3), (4, 6)]))
+        assert_eq!(tail.unseen_at(LogIndex(4)), Some(&run(3, 4)));
+        tail.learn_epochs(&epochs(&[(1, 1), (3, 3), (4, 6)]), &[])
             .unwrap();
         assert_eq!(terms(&tail), all);
+        assert_eq!(tail.unseen_span(), None);
         let other_end = epochs(&[(1, 1), (3, 3)]);
-        assert!(tail.learn_epochs(&other_end).is_err());
+        assert!(tail.learn_epochs(&other_end, &[]).is_err());
         assert_eq!(terms(&tail), all);
     }
 

@@ -6,6 +6,7 @@
 //! entry that is not committed ends, so that a commit index gives a high watermark.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use highwater_consensus as consensus;
 use highwater_log as log;
@@ -52,6 +53,14 @@ pub(crate) fn epochs_from_log(
         .into_iter()
         .chain(known);
     all.map(|(term, first)| (term_from_log(term), index_from_log(first)))
+        .collect()
+}
+
+pub(crate) fn runs_from_log(
+    runs: &[RangeInclusive<log::LogIndex>],
+) -> Vec<RangeInclusive<consensus::LogIndex>> {
+    let runs = runs.iter();
+    runs.map(|run| index_from_log(*run.start())..=index_from_log(*run.end()))
         .collect()
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod writes;
 pub(crate) mod written;
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use highwater_record::{Buffer, Offset, OnDemand};
@@ -382,10 +383,22 @@ impl Group {
         .collect()
     }
 
-    /// Whether an entry lies in a hole that a start has found, so that its term is a guess.
-    pub(crate) fn is_unseen(&self, index: LogIndex) -> bool {
-        let mut unseen = self.damage.unseen.iter();
-        self.hole_at(index).is_some() && unseen.any(|&(from, to)| (from..=to).contains(&index))
+    /// The runs of entries whose terms are still guesses, ascending and apart.
+    pub(crate) fn guessed(&self) -> Vec<RangeInclusive<LogIndex>> {
+        let mut runs: Vec<RangeInclusive<LogIndex>> = Vec::new();
+        for &(first, last) in &self.damage.guessed {
+            for &(from, to) in &self.damage.holes {
+                let (from, to) = (from.max(first), to.min(last));
+                match runs.last_mut() {
+                    _ if from > to => {}
+                    Some(run) if from <= run.end().next() => {
+                        *run = *run.start()..=to.max(*run.end());
+                    }
+                    _ => runs.push(from..=to),
+                }
+            }
+        }
+        runs
     }
 
     /// Notes that an entry turned out to be bad. It had been durable: never cut, quarantined.
@@ -458,19 +471,29 @@ impl Group {
         holes.sort_unstable();
         holes.dedup();
         self.damage.holes = holes;
+        self.forget_mended();
+        if !self.is_quarantined_to_end() {
+            self.record.quarantine = self.quarantine_of_holes();
+        }
+        self.record.quarantine != before
+    }
+
+    /// Holes were filled or cut. One that comes in their place is of entries that were seen.
+    fn forget_mended(&mut self) {
         self.damage.unseen = self.unseen();
-        if self.damage.unseen.is_empty() {
-            self.damage.forks.clear();
-        }
-        if self.is_quarantined_to_end() {
-            return false;
-        }
+        self.damage.guessed = self
+            .guessed()
+            .into_iter()
+            .map(|it| it.into_inner())
+            .collect();
+    }
+
+    fn quarantine_of_holes(&self) -> Option<QuarantineRecord> {
         let lowest = self.damage.holes.first();
-        self.record.quarantine = lowest.map(|&(first, _)| QuarantineRecord {
+        lowest.map(|&(first, _)| QuarantineRecord {
             first,
             reaches_end: false,
-        });
-        self.record.quarantine != before
+        })
     }
 
     /// The write is durable. Gives the files that its `begin` hides.
@@ -534,14 +557,9 @@ impl Group {
         position.map_or(LogIndex::ZERO, |synced| synced.index.min(self.commit))
     }
 
-    /// The replica has rejoined: what was kept is unlinked.
+    /// The replica has rejoined: what was kept is unlinked. Holes below, or found meanwhile, stay.
     pub(crate) fn end_quarantine(&mut self) {
-        if !self.is_quarantined_to_end() && !self.damage.holes.is_empty() {
-            // Another hole was found meanwhile.
-            return;
-        }
-        self.record.quarantine = None;
-        self.damage.holes.clear();
+        self.record.quarantine = self.quarantine_of_holes();
         let kept = std::mem::take(&mut self.damage.kept);
         self.hide(kept);
     }

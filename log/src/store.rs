@@ -27,6 +27,7 @@ pub(crate) mod tail;
 mod unlinks;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -308,12 +309,36 @@ impl<S: Storage> Store<S> {
         write: WriteId,
         hard: HardState,
     ) -> Result<(), HardStateError> {
+        self.promise(group, write, |state| state.stage_hard_state(write, hard))
+    }
+
+    /// Stages a quarantine that [reaches the log's end](crate::Quarantine::reaches_end), for an owner that is
+    /// about to cut what it may have acknowledged. Like a hard state it is durable before whatever is
+    /// staged after it. Every start finds it, until [`end_quarantine`](Store::end_quarantine).
+    ///
+    /// # Errors
+    ///
+    /// [`HardStateError`]; nothing was staged.
+    pub fn begin_quarantine(
+        &mut self,
+        group: GroupId,
+        write: WriteId,
+    ) -> Result<(), HardStateError> {
+        self.promise(group, write, |state| state.stage_quarantine(write))
+    }
+
+    fn promise(
+        &mut self,
+        group: GroupId,
+        write: WriteId,
+        stage: impl FnOnce(&mut Group) -> Result<(), HardStateError>,
+    ) -> Result<(), HardStateError> {
         if self.failed {
             return Err(HardStateError::Failed);
         }
         let state = self.groups.get_mut(&group).filter(|group| !group.dropping);
         let state = state.ok_or(HardStateError::UnknownGroup(group))?;
-        state.stage_hard_state(write, hard)?;
+        stage(state)?;
         self.journal.stage(group, Some(write));
         self.dirty.insert(group);
         Ok(())
@@ -414,8 +439,8 @@ impl<S: Storage> Store<S> {
         Ok(())
     }
 
-    /// Notes that the replica has rejoined: its log is whole again, and what its quarantine kept
-    /// is unlinked.
+    /// Notes that the replica has rejoined: what its quarantine kept is unlinked. Holes that are left
+    /// stay quarantined, and are repaired from now on.
     ///
     /// # Errors
     ///
@@ -423,7 +448,8 @@ impl<S: Storage> Store<S> {
     pub fn end_quarantine(&mut self, group: GroupId) -> Result<(), GroupError> {
         self.check_open()?;
         self.group_mut(group)?.end_quarantine();
-        if !self.groups[&group].damage.suspects.is_empty() {
+        let damage = &self.groups[&group].damage;
+        if !damage.suspects.is_empty() || !damage.holes.is_empty() {
             self.note_damaged(group);
         }
         self.journal.stage(group, None);
@@ -817,20 +843,18 @@ impl<S: Storage> Store<S> {
     }
 
     /// Whether it is known where the entry before `first` ends, so that the log can be cut there:
-    /// before the commit index mostly not. In a hole that a start has found it is only where another replica's log
-    /// may leave this one, once that has [supplied](Store::supply) its entries up to there.
+    /// not if that entry is missing, and before the commit index mostly not.
     #[must_use]
     pub fn can_cut(&self, group: GroupId, first: LogIndex) -> bool {
         let state = self.group(group);
         state.is_ok_and(|state| state.position_before(first).is_some())
     }
 
-    /// Whether a hole may hold this entry, whatever [`term_at`](Store::term_at) says: what lies in one that a
-    /// start has found is taken for entries of the term before, and may be of any up to the log's last.
+    /// The entries of which [`term_at`](Store::term_at) and [`epochs`](Store::epochs) only guess the terms:
+    /// what is left of [`Quarantine::guessed`](crate::Quarantine::guessed).
     #[must_use]
-    pub fn may_hide(&self, group: GroupId, id: EntryId) -> bool {
-        let state = self.group(group);
-        state.is_ok_and(|state| state.is_unseen(id.index) && id.term <= state.end.before.term)
+    pub fn guessed(&self, group: GroupId) -> Vec<RangeInclusive<LogIndex>> {
+        self.group(group).map(Group::guessed).unwrap_or_default()
     }
 
     /// The epoch history of a log.

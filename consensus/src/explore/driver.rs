@@ -53,6 +53,10 @@ impl World {
                 self.raft_mut(node).handle_chunk(to, session, &chunk);
             }
             Output::BeatWanted => self.beat(bounds, node),
+            Output::QuarantineBegun { write } => {
+                self.reached.push("a hole is given up");
+                self.write(node, write, Op::MustRejoin);
+            }
             Output::QuarantineEnded => {
                 self.reached.push("a quarantine ends");
                 self.node_mut(node).memory.apply(&Op::Rejoined);

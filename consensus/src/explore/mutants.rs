@@ -8,7 +8,7 @@ use std::panic::catch_unwind;
 
 use super::searches;
 use crate::mutant::planted;
-use crate::suite::pitfalls::{bases, elections, reads, replication};
+use crate::suite::pitfalls::{bases, elections, holes, reads, replication};
 use crate::suite::{random, standing};
 
 /// Who is to find a mutant, and within what.
@@ -24,7 +24,7 @@ enum Finder {
 
 use Finder::{Pitfall, Random, Search};
 
-const MUTANTS: [(&str, Finder); 31] = [
+const MUTANTS: [(&str, Finder); 35] = [
     ("ack before fsync", Search("elections", 10_000)),
     (
         "leader counts itself before its flush",
@@ -104,6 +104,28 @@ const MUTANTS: [(&str, Finder); 31] = [
         ),
     ),
     ("ack over a hole", Random(500)),
+    (
+        "unseen entries are cut without a quarantine",
+        Search("hidden election", 200_000),
+    ),
+    (
+        "a guessed term is sent",
+        Pitfall(
+            "of holes",
+            holes::a_leader_names_no_entry_whose_term_it_guesses,
+        ),
+    ),
+    (
+        "a guessed term matches",
+        Pitfall(
+            "of holes",
+            holes::a_follower_matches_no_entry_whose_term_it_guesses,
+        ),
+    ),
+    (
+        "commit amid unseen entries",
+        Pitfall("of holes", holes::a_hole_is_committed_whole_or_not_at_all),
+    ),
     ("row of another term stands", Random(200)),
     ("row that commits stands", Random(100)),
     (

@@ -17,7 +17,7 @@ pub(super) struct Image {
     pub(super) term: u32,
     pub(super) vote: Option<NodeId>,
     pub(super) log: Vec<u32>,
-    /// An entry that cannot be read.
+    /// An entry that cannot be read. A start takes it for one of the term before.
     pub(super) hole: Option<usize>,
     /// The log was unreadable to its end, and the node has not rejoined.
     pub(super) must_rejoin: bool,
@@ -28,6 +28,8 @@ pub(super) enum Op {
     HardState(Term, Option<NodeId>),
     Append(Vec<u32>),
     Cut(usize),
+    /// The driver remembers a quarantine to the log's end.
+    MustRejoin,
     /// The driver forgets the quarantine.
     Rejoined,
 }
@@ -71,33 +73,40 @@ impl Image {
                 self.log.truncate(*len);
                 self.hole = self.hole.filter(|hole| hole < len);
             }
+            Op::MustRejoin => self.must_rejoin = true,
             Op::Rejoined => self.must_rejoin = false,
         }
     }
 
     pub(super) fn quarantine(&self) -> Quarantine {
-        let place = |at: usize| LogIndex(at as u64 + 1);
         match self.hole {
-            Some(hole) => Quarantine::Hole { first: place(hole) },
-            None if self.must_rejoin => Quarantine::ToEnd {
+            _ if self.must_rejoin => Quarantine::ToEnd {
                 first: place(self.log.len()),
             },
+            Some(hole) => Quarantine::Hole { first: place(hole) },
             None => Quarantine::None,
         }
     }
 
-    pub(super) fn restored(&self) -> Restored {
+    pub(super) fn epochs(&self) -> Vec<(Term, LogIndex)> {
         let mut epochs: Vec<(Term, LogIndex)> = Vec::new();
-        for (&term, index) in self.log.iter().zip(1..) {
-            let term = Term::new(term).expect("small");
-            if epochs.last().map(|epoch| epoch.0) != Some(term) {
-                epochs.push((term, LogIndex(index)));
+        let mut term = 1;
+        for at in 0..self.log.len() {
+            term = self.reads(at).unwrap_or(term);
+            if epochs.last().is_none_or(|epoch| epoch.0.get() != term) {
+                epochs.push((Term::new(term).expect("small"), place(at)));
             }
         }
+        epochs
+    }
+
+    pub(super) fn restored(&self) -> Restored {
+        let unseen = self.hole.map(|hole| place(hole)..=place(hole));
         Restored {
             term: Term::new(self.term).expect("small"),
             vote: self.vote,
-            epochs,
+            epochs: self.epochs(),
+            unseen: unseen.into_iter().collect(),
             last: LogIndex(self.log.len() as u64),
             quarantine: self.quarantine(),
             ..Restored::default()
@@ -201,10 +210,14 @@ impl Node {
     }
 }
 
+fn place(at: usize) -> LogIndex {
+    LogIndex(at as u64 + 1)
+}
+
 fn log_parts(op: &Op) -> usize {
     match op {
         Op::HardState(..) => 0,
         Op::Append(terms) => terms.len(),
-        Op::Cut(_) | Op::Rejoined => 1,
+        Op::Cut(_) | Op::MustRejoin | Op::Rejoined => 1,
     }
 }

@@ -23,6 +23,7 @@ pub(super) fn all() -> Vec<Search> {
         late_answers(),
         reads(),
         quarantine(),
+        hidden_election(),
     ]
 }
 
@@ -149,6 +150,22 @@ fn quarantine() -> Search {
     }
 }
 
+/// A hole may hide where a term begins. n1 has a tail of its own behind it, and n3 another entry in its place.
+fn hidden_election() -> Search {
+    Search {
+        name: "hidden election",
+        start: World::new(2, [&[1, 2, 2], &[1, 2], &[1, 1]], 2),
+        bounds: Bounds {
+            terms: 3,
+            crashes: 1,
+            beats: 1,
+            rots: 1,
+            packets: 3,
+            ..Bounds::default()
+        },
+    }
+}
+
 /// What it has come to, in a line.
 fn report(search: &Search, found: &Found) -> String {
     let extent = match found.is_complete {
@@ -188,6 +205,7 @@ fn no_small_history_breaks_a_rule() {
         "a conflict",
         "a synced entry is cut",
         "a vote after a crash",
+        "a hole is given up",
         "a quarantine ends",
         "a read point is confirmed",
         "catch-up",

@@ -338,7 +338,11 @@ impl World {
         let of = self.node_mut(node);
         of.memory.hole = None;
         of.durable.hole = None;
-        self.call(bounds, node, |raft, _| raft.handle_repaired());
+        let epochs = of.memory.epochs();
+        self.call(bounds, node, |raft, _| {
+            raft.handle_history(&epochs, &[]).expect("of its own log");
+            raft.handle_repaired();
+        });
     }
 }
 

@@ -316,6 +316,13 @@ impl Cluster {
         result
     }
 
+    /// Tells `n` the terms of its entries but those of `unseen`.
+    pub(crate) fn tell_history(&mut self, n: u32, unseen: &BTreeSet<LogIndex>) {
+        let log = &self.disks[&node(n)].memory;
+        let (epochs, unseen) = log.history(log.last().index, unseen);
+        self.call(n, |raft, _| raft.handle_history(&epochs, &unseen).unwrap());
+    }
+
     pub(crate) fn campaign(&mut self, n: u32) {
         self.call(n, |raft, now| raft.campaign(now));
     }
@@ -479,6 +486,8 @@ impl Cluster {
                 member.reading.push((to, session, next, max_bytes));
             }
             Output::BeatWanted => self.beat(n),
+            // Its write is persisted with the cut that follows. That it survives a crash before is the worse case.
+            Output::QuarantineBegun { .. } => self.members.get_mut(&n).unwrap().must_rejoin = true,
             Output::QuarantineEnded => self.members.get_mut(&n).unwrap().must_rejoin = false,
             Output::TransferEnded { .. } => {}
         }
@@ -644,6 +653,7 @@ fn event(output: &Output) -> Option<&'static str> {
         Output::Base { .. } => Some("base"),
         Output::CatchUp { .. } => Some("catch-up"),
         Output::ReadReady { .. } => Some("read"),
+        Output::QuarantineBegun { .. } => Some("quarantine begun"),
         Output::QuarantineEnded => Some("quarantine ended"),
         Output::RoleChanged {
             role: RoleKind::Leader,

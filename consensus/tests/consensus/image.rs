@@ -1,6 +1,7 @@
 //! A disk: what is durable, what is only in memory, and the writes between the two.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 use highwater_consensus::{
     EntryId, EntryMeta, LogIndex, NodeId, Quarantine, Restored, Term, WriteId,
@@ -23,6 +24,9 @@ pub(crate) struct Image {
     /// Entries that are there and cannot be read.
     pub(crate) holes: BTreeSet<LogIndex>,
 }
+
+/// Where terms begin, and for which entries that is a guess.
+type History = (Vec<(Term, LogIndex)>, Vec<RangeInclusive<LogIndex>>);
 
 /// A change of an [`Image`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,22 +92,36 @@ impl Image {
         self.holes.retain(|hole| *hole >= first);
     }
 
+    /// The epoch history through `last` of one who takes `holes` for entries of the term before, and their runs.
+    pub(crate) fn history(&self, last: LogIndex, holes: &BTreeSet<LogIndex>) -> History {
+        let (mut epochs, mut unseen): History = Default::default();
+        let mut term = self.before.term.max(Term::new(1).unwrap());
+        let ids = self.entries.iter().map(|entry| entry.meta.id);
+        for id in ids.filter(|id| id.index <= last) {
+            match unseen.last_mut() {
+                _ if !holes.contains(&id.index) => term = id.term,
+                Some(run) if run.end().next() == id.index => *run = *run.start()..=id.index,
+                _ => unseen.push(id.index..=id.index),
+            }
+            if epochs.last().map(|epoch| epoch.0) != Some(term) {
+                epochs.push((term, id.index));
+            }
+        }
+        (epochs, unseen)
+    }
+
     pub(crate) fn restored(&self, quarantine: Quarantine) -> Restored {
-        let mut epochs: Vec<(Term, LogIndex)> = Vec::new();
         let last = match quarantine {
             Quarantine::ToEnd { first } => first.previous(),
             _ => self.last().index,
         };
-        for entry in self.entries.iter().filter(|e| e.meta.id.index <= last) {
-            if epochs.last().map(|epoch| epoch.0) != Some(entry.meta.id.term) {
-                epochs.push((entry.meta.id.term, entry.meta.id.index));
-            }
-        }
+        let (epochs, unseen) = self.history(last, &self.holes);
         Restored {
             term: self.term,
             vote: self.vote,
             before: self.before,
             epochs,
+            unseen,
             last,
             quarantine,
             promises_lost: false,

@@ -196,7 +196,7 @@ impl Run {
         self.cluster.start(n, quarantine);
     }
 
-    /// Now and then an entry of a disk rots; of one disk at a time, for what every copy has
+    /// Now and then some entries of a disk rot; of one disk at a time, for what every copy has
     /// lost is lost, and not where the others are no quorum, for then all would wait.
     fn rot(&mut self, n: NodeId) {
         let is_ill = |m: &NodeId| {
@@ -211,15 +211,19 @@ impl Run {
             return;
         }
         let (first, last) = (durable.before.index.0 + 1, durable.last().index.0);
-        let hole = LogIndex(self.rng.u64(first..=last));
+        // Half of the time near the end, where logs differ.
+        let near = last.saturating_sub(8).max(first);
+        let first = if self.rng.bool() { near } else { first };
+        let hole = self.rng.u64(first..=last);
+        let run = hole..=self.rng.u64(hole..=last.min(hole + 4));
         let disk = self.cluster.disks.get_mut(&n).unwrap();
         match self.rng.u32(0..3) {
             0 => {
-                disk.durable.holes.insert(hole);
+                disk.durable.holes.extend(run.map(LogIndex));
                 disk.crash();
             }
             1 => {
-                disk.lose_from(hole);
+                disk.lose_from(LogIndex(hole));
                 self.cluster.members.get_mut(&n).unwrap().must_rejoin = true;
             }
             _ => {}
@@ -245,6 +249,8 @@ impl Run {
                 self.start_log_at(n, index.next());
             }
         }
+        let holes = self.cluster.disks[&n].memory.holes.clone();
+        self.cluster.tell_history(n.0, &holes);
         let disk = &self.cluster.disks[&n];
         if disk.memory.holes.is_empty() && disk.durable.holes.is_empty() {
             self.cluster.call(n.0, |raft, _| raft.handle_repaired());
@@ -285,6 +291,9 @@ impl Run {
         if !self.cluster.disks[&n].queue.is_empty() {
             return;
         }
+        // A log starts with a file, which names the entry before it.
+        let holes = self.cluster.disks[&n].memory.holes.range(first..);
+        self.cluster.tell_history(n.0, &holes.copied().collect());
         let disk = self.cluster.disks.get_mut(&n).unwrap();
         disk.memory.start_at(first);
         disk.durable.start_at(first);
@@ -397,6 +406,7 @@ fn random_faults_break_no_rule_and_progress_resumes() {
         ("catch-up", 3 * SEEDS),
         ("read", 3 * SEEDS),
         ("transfer", SEEDS / 4),
+        ("quarantine begun", SEEDS / 100),
         ("quarantine ended", SEEDS / 4),
     ];
     for (event, least) in expected {

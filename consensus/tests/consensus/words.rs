@@ -35,6 +35,7 @@ pub(crate) fn output(n: NodeId, output: &Output) -> String {
         Output::CatchUp { to, next, .. } => format!("read for {to} from {next}"),
         Output::BeatWanted => "beat wanted".to_owned(),
         Output::TransferEnded { to } => format!("transfer to {to} ended"),
+        Output::QuarantineBegun { .. } => "quarantine begun".to_owned(),
         Output::QuarantineEnded => "quarantine ended".to_owned(),
     };
     format!("{n} {words}")

@@ -39,6 +39,7 @@ impl Partition {
                 let staged = env.store.set_hard_state(self.group, write, hard_state);
                 self.check_staged(staged);
             }
+            Output::QuarantineBegun { write } => self.quarantine_begun(env, write),
             Output::Append { write, entries } => {
                 self.append(env, positions::write_to_log(write), &entries);
             }
@@ -199,7 +200,7 @@ impl Partition {
 
     /// A cut, base or hard state that the log refuses is a broken invariant, unless the disk has
     /// failed: then nothing matters any more.
-    fn check_staged<E: std::fmt::Display>(&mut self, staged: Result<(), E>) {
+    pub(super) fn check_staged<E: std::fmt::Display>(&mut self, staged: Result<(), E>) {
         if let Err(error) = staged {
             self.freeze(error.to_string());
         }

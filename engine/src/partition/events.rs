@@ -1,5 +1,6 @@
 //! What the log reports about this replica.
 
+use highwater_consensus::WriteId;
 use highwater_log::storage::Storage;
 use highwater_log::{self as log};
 
@@ -50,10 +51,23 @@ impl Partition {
         }
     }
 
-    /// Consensus has its log whole again.
+    /// Consensus gives up a hole, and the entries behind it that its leader lacks.
+    pub(super) fn quarantine_begun<S: Storage>(&mut self, env: &mut Env<'_, S>, write: WriteId) {
+        tracing::warn!(
+            group = self.group.0,
+            "the leader's log differs in or before a hole: it is fetched anew, without a vote meanwhile"
+        );
+        let write = positions::write_to_log(write);
+        let staged = env.store.begin_quarantine(self.group, write);
+        self.check_staged(staged);
+    }
+
+    /// Consensus counts this replica again.
     pub(super) fn quarantine_ended<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         tracing::info!(group = self.group.0, "quarantine ended");
-        self.producers.mended();
+        if env.store.first_hole(self.group).is_none() {
+            self.producers.mended();
+        }
         if let Err(error) = env.store.end_quarantine(self.group) {
             self.freeze(error.to_string());
         }

@@ -422,9 +422,7 @@ impl Partition {
         if !self.heeds(store, now.monotonic, from, &message) || self.declines(store, &message) {
             return;
         }
-        let is_busy = self.is_disk_full
-            || self.lacks_room(store, &message)
-            || self.cannot_cut(store, &message);
+        let is_busy = self.is_disk_full || self.lacks_room(store, &message);
         self.raft.handle_disk_full(is_busy);
         let handled = self
             .raft

@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use highwater_consensus::{Lane, LogIndex, Message, NodeId, Session};
+use highwater_consensus::{Lane, LogIndex, NodeId, Session};
 use highwater_log::storage::Storage;
 use highwater_log::{self as log, Entry, EntryKind, Read, ReadError};
 use highwater_record::{BatchHeader, Vacant};
@@ -189,7 +189,8 @@ impl Partition {
             return;
         };
         let epochs = positions::epochs_from_log(epochs, start.position.before.index.next());
-        if let Err(error) = self.raft.handle_history(&epochs) {
+        let unseen = positions::runs_from_log(&env.store.guessed(self.group));
+        if let Err(error) = self.raft.handle_history(&epochs, &unseen) {
             tracing::warn!(group = self.group.0, %error, "terms of the repaired log");
         }
         if is_whole {
@@ -203,35 +204,6 @@ impl Partition {
         self.producers.mended();
         self.making_way.turns = 0;
         self.raft.handle_repaired();
-    }
-}
-
-/// Following without a whole log.
-impl Partition {
-    /// Whether an append conflicts in a hole or right behind it: a log is cut behind the entry before, and
-    /// where that ends is known once it is supplied. The leader has the entry, for the logs
-    /// agree up to there. Until then it hears that this replica is busy, and tries again.
-    ///
-    /// So it does if the conflict may be none, because the hole hides an election. A cut would take what this
-    /// replica has acknowledged, and it would vote for one that lacks that.
-    pub(super) fn cannot_cut<S: Storage>(&self, store: &log::Store<S>, message: &Message) -> bool {
-        let Message::Append { entries, .. } = message else {
-            return false;
-        };
-        if store.first_hole(self.group).is_none() {
-            return false;
-        }
-        let end = store.end(self.group).map(|end| end.before.index);
-        let term_at = |index| store.term_at(self.group, index).ok().flatten();
-        let conflict = entries
-            .iter()
-            .map(|entry| positions::id_to_log(entry.id))
-            .find(|id| term_at(id.index) != Some(id.term));
-        conflict
-            .filter(|id| end.is_ok_and(|end| id.index <= end))
-            .is_some_and(|id| {
-                store.may_hide(self.group, id) || !store.can_cut(self.group, id.index)
-            })
     }
 }
 

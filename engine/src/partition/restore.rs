@@ -54,6 +54,7 @@ impl Restored {
         }
         let last = positions::index_from_log(recovered.last.index);
         positions.skip_to(last, recovered.end_offset);
+        let guessed = recovered.quarantine.as_ref().map(|it| &it.guessed[..]);
         let raft = consensus::Restored {
             term: positions::term_from_log(recovered.hard_state.term),
             vote: recovered.hard_state.vote.map(positions::node_from_log),
@@ -62,6 +63,7 @@ impl Restored {
                 &recovered.epochs,
                 recovered.start.before.index.next(),
             ),
+            unseen: positions::runs_from_log(guessed.unwrap_or_default()),
             last: positions::index_from_log(recovered.last.index),
             quarantine: quarantine(&recovered),
             // The directory knows, see where the partition is made.

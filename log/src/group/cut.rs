@@ -10,7 +10,7 @@ use crate::entry::{Base, Position};
 use crate::error::CutError;
 use crate::format::begin::{Begin, EPOCHS_MAX, Reason};
 use crate::group::marks::Marks;
-use crate::ids::{EntryId, LogIndex, Sequence, Term, WriteId};
+use crate::ids::{LogIndex, Sequence, Term, WriteId};
 
 /// What was taken back before it was written.
 #[derive(Debug, Default)]
@@ -89,7 +89,7 @@ impl Group {
         self.synced = LogIndex::ZERO;
         self.cuts += 1;
         self.damage.holes.clear();
-        self.damage.forks.clear();
+        self.forget_mended();
         self.start = base.start;
         self.end = base.start;
         self.submitted = base.start;
@@ -124,31 +124,12 @@ impl Group {
         self.next = None;
     }
 
-    /// Where the entry before `first` ends, if that is known: in a hole only at a fork.
+    /// Where the entry before `first` ends, if that is known: not in a hole.
     pub(crate) fn position_before(&self, first: LogIndex) -> Option<Position> {
         if first == self.start.first() {
             return Some(self.start);
         }
-        let fork = self.damage.forks.get(&first.before()).copied();
-        let fork = fork.filter(|it| self.may_end_with(it));
-        self.marks.at(first.before()).or(fork)
-    }
-
-    /// Another replica's log may leave this one behind an entry that it has supplied.
-    pub(crate) fn note_fork(&mut self, fork: Position) {
-        if self.may_end_with(&fork) {
-            self.damage.forks.insert(fork.before.index, fork);
-        }
-    }
-
-    /// Whether a place in another replica's log can stand for one in a hole. Logs with an entry of the same index
-    /// and term are the same up to there (Raft, section 5.3), so whoever agrees with this log on that entry has
-    /// the same place, whatever the hole has held.
-    fn may_end_with(&self, place: &Position) -> bool {
-        let EntryId { index, term } = place.before;
-        self.is_unseen(index)
-            && self.epochs.term_at(index) == Some(term)
-            && place.offset <= self.end.offset
+        self.marks.at(first.before())
     }
 
     /// Takes back what is staged from `first` on.
@@ -205,7 +186,11 @@ impl Group {
 
     fn forget_from(&mut self, first: LogIndex, before: &Position) {
         self.end = *before;
-        self.marks.end_with(before);
+        if self.marks.at(before.before.index).is_some() {
+            self.marks.cut(first);
+        } else {
+            self.marks = Marks::new(*before);
+        }
         self.epochs.cut(first);
         self.cache.cut(first);
         self.cuts += 1;
@@ -223,6 +208,7 @@ impl Group {
         if let Some((_, last)) = self.damage.holes.last_mut() {
             *last = (*last).min(first.before());
         }
+        self.forget_mended();
         let end = self.end.before.index;
         self.chores
             .to_seal

@@ -1,11 +1,10 @@
 //! What a group knows of its bad files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use highwater_record::Vacant;
 
-use crate::entry::Position;
 use crate::ids::{LogIndex, Sequence};
 
 /// What is bad, and how far its repair is. Vacant on a sound disk.
@@ -13,11 +12,10 @@ use crate::ids::{LogIndex, Sequence};
 pub(crate) struct KnownDamage {
     /// Entries that are bad or missing, ascending, each first and last.
     pub(crate) holes: Vec<(LogIndex, LogIndex)>,
-    /// The holes that the start has found: nobody knows their terms and producers.
+    /// The holes that the start has found: nobody knows what producers wrote there.
     pub(crate) unseen: Vec<(LogIndex, LogIndex)>,
-    /// Places in those holes where the log of a replica that has supplied them may leave this one, by the
-    /// entry before. At most one for each such log.
-    pub(crate) forks: BTreeMap<LogIndex, Position>,
+    /// Of those the entries whose terms no later footer and no `begin` has told either.
+    pub(crate) guessed: Vec<(LogIndex, LogIndex)>,
     /// Files of which something is bad, entries or not.
     pub(crate) suspects: BTreeSet<Sequence>,
     /// The file whose repair was given up last: others have their turn first.

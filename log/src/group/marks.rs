@@ -73,19 +73,8 @@ impl Marks {
         self.runs[self.run_at(index)?].at(index)
     }
 
-    /// Forgets all behind a place, which may lie in a hole, or before all that is known.
-    pub(crate) fn end_with(&mut self, end: &Position) {
-        if self.run_at(end.before.index).is_none() {
-            *self = Marks::new(*end);
-        }
-        self.cut(end.first());
-        if self.at(end.before.index).is_none() {
-            self.skip_to(end);
-        }
-    }
-
     /// Forgets entries from `first` on.
-    fn cut(&mut self, first: LogIndex) {
+    pub(crate) fn cut(&mut self, first: LogIndex) {
         while self.runs.len() > 1 && self.last_mut().base.before.index >= first {
             self.runs.pop();
         }
@@ -249,16 +238,6 @@ mod tests {
     fn known(marks: &Marks) -> Vec<u64> {
         let known = |&index: &u64| marks.at(LogIndex(index)) == Some(position(index));
         (0..20).filter(known).collect()
-    }
-
-    /// The next leader may cut further back.
-    #[test]
-    fn an_end_in_a_hole_keeps_what_lies_before() {
-        for (end, left) in [(7, &[3, 4, 5, 6, 7][..]), (5, &[3, 4, 5]), (1, &[1])] {
-            let mut marks = holed();
-            marks.end_with(&position(end));
-            assert_eq!(known(&marks), left);
-        }
     }
 
     #[test]

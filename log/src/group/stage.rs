@@ -9,6 +9,7 @@ use crate::entry::{Entry, EntryKind, HardState, NewEntry, Position};
 use crate::error::{AppendError, HardStateError};
 use crate::format::begin::Begin;
 use crate::format::frame::{FrameHeader, FrameKind, LAG_NONE};
+use crate::format::journal::QuarantineRecord;
 use crate::ids::{Sequence, Term, WriteId};
 use crate::scan::position_after;
 
@@ -79,6 +80,17 @@ impl Group {
         }
         self.record.hard = hard;
         self.writes.push_journal(write);
+        Ok(())
+    }
+
+    /// Quarantines the log's end, as a promise: what is staged later waits for the journal.
+    pub(crate) fn stage_quarantine(&mut self, write: WriteId) -> Result<(), HardStateError> {
+        self.stage_hard_state(write, self.record.hard)?;
+        let known = self.record.quarantine.map(|it| it.first);
+        self.record.quarantine = Some(QuarantineRecord {
+            first: known.unwrap_or(self.end.first()),
+            reaches_end: true,
+        });
         Ok(())
     }
 }

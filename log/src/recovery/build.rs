@@ -1,5 +1,7 @@
 //! From what recovery found to a group that can go on.
 
+use std::ops::RangeInclusive;
+
 use highwater_record::{Offset, OnDemand};
 
 use super::classify::FileVerdict;
@@ -58,6 +60,9 @@ pub struct Quarantine {
     /// The bad and missing entries, each first and last. Empty if the whole log is quarantined,
     /// or what was missing is replaced but the replica has not rejoined yet.
     pub holes: Vec<(LogIndex, LogIndex)>,
+    /// Those of them whose terms nothing on the disk tells, ascending and apart. The epoch history takes them for
+    /// entries of the term before, though they may hide an election. The log cannot be cut behind any of them.
+    pub guessed: Vec<RangeInclusive<LogIndex>>,
     /// Whether nothing behind the first hole is verified: the replica grants no vote,
     /// acknowledges nothing and does not campaign until it has rejoined.
     pub reaches_end: bool,
@@ -235,13 +240,8 @@ fn take_file(group: &mut Group, file: &FileImage, last: LogIndex, log_last: LogI
             segment.end = footer.end;
             segment.written_end = footer.data_end;
             group.end = footer.end;
-            for epoch in &footer.epochs {
-                let id = EntryId {
-                    index: epoch.first_index,
-                    term: epoch.term,
-                };
-                group.epochs.push(id, epoch.first_offset);
-            }
+            // It knows the terms of the holes below it, too.
+            group.epochs.mend(&footer.epochs);
             group.marks = Marks::new(footer.end);
             group.commit = group.commit.max(footer.end.before.index);
             let start = footer.log_start_offset;
@@ -291,6 +291,8 @@ fn take_holes(group: &mut Group, image: &GroupImage, known: Option<QuarantineRec
     if let Some(holes) = holes.filter(|holes| !holes.reaches_end) {
         group.damage.holes.clone_from(&holes.ranges);
         group.damage.unseen.clone_from(&holes.ranges);
+        let guessed = holes.ranges.iter().filter_map(|&it| guessed_of(group, it));
+        group.damage.guessed = guessed.collect();
     }
     if let Some(known) = known.filter(|_| !group.is_quarantined_to_end())
         && let Some(segment) = group.segments.iter().find(|it| it.holds(known.first))
@@ -301,6 +303,14 @@ fn take_holes(group: &mut Group, image: &GroupImage, known: Option<QuarantineRec
     {
         group.note_hole(known.first);
     }
+}
+
+/// The entries of a hole whose terms are not known. A footer tells all through its last entry, which are the ones
+/// known to be committed so far, and a `begin` that of the entry before it.
+fn guessed_of(group: &Group, (first, last): (LogIndex, LogIndex)) -> Option<(LogIndex, LogIndex)> {
+    let first = first.max(group.commit.next());
+    let last = group.marks.at(last).map_or(last, |_| last.before());
+    (first <= last).then_some((first, last))
 }
 
 fn finish(group: &mut Group, image: &GroupImage) {
@@ -360,6 +370,7 @@ pub(crate) fn describe<S: Storage>(
         quarantine: group.record.quarantine.map(|quarantine| Quarantine {
             first: quarantine.first,
             holes: group.damage.holes.clone(),
+            guessed: group.guessed(),
             reaches_end: quarantine.reaches_end,
         }),
         torn,

@@ -92,11 +92,6 @@ impl Filler {
         (first <= self.gap.last).then_some((first, self.gap.last))
     }
 
-    /// Behind the last entry that came, or before the gap.
-    pub(crate) const fn reached(&self) -> Position {
-        self.at
-    }
-
     /// Behind the last byte that is filled.
     pub(crate) const fn filled_to(&self) -> u64 {
         self.position

@@ -87,12 +87,7 @@ impl<S: Storage> Store<S> {
             if job.supplied_bytes() >= SUPPLIED_BYTES_MAX {
                 break;
             }
-            let before = job.before_wanted();
-            let added = job.add(entry);
-            if let Some(state) = self.groups.get_mut(&group) {
-                forks_at(entry, before, added).for_each(|it| state.note_fork(it));
-            }
-            match added {
+            match job.add(entry) {
                 Ok(()) => {}
                 Err(FillError::NotAsked { .. }) => break,
                 Err(error) => {
@@ -427,22 +422,6 @@ impl<S: Storage> Store<S> {
         self.dirty
             .extend(group.filter(|group| groups.contains_key(group)));
     }
-}
-
-/// Where the log that an entry is from may leave this one: before it, if a term begins with it, and behind it, if
-/// it fills a hole and does not lead on. `before` is the place before what was wanted.
-fn forks_at(
-    entry: &Entry,
-    before: Option<Position>,
-    added: Result<(), FillError>,
-) -> impl Iterator<Item = Position> {
-    let before = before.filter(|it| it.first() == entry.id.index && it.before.term < entry.id.term);
-    let behind = matches!(added, Err(FillError::Diverged { .. })).then(|| Position {
-        before: entry.id,
-        chain: entry.chain,
-        offset: entry.end_offset(),
-    });
-    before.into_iter().chain(behind)
 }
 
 /// Place, terms, chains and times of the entries that a copy has brought back, but for those that were cut while it was

@@ -66,14 +66,14 @@ impl Replica {
     /// Cuts what the leader does not have, and takes up to so many entries.
     pub(super) fn follow(&mut self, node: &mut Node, entries: usize) {
         self.promise(node);
-        let matched = self.matched();
+        let matched = self.seen_through(node, self.matched());
         if matched < self.log.len() {
             let first = self.log[matched].id.index;
-            // Consensus goes by the terms that the store tells, which in a hole may be too low.
-            let kept = end_of(&self.log[..matched]).before;
-            let term = node.store.term_at(self.group, kept.index).unwrap();
-            if !node.store.can_cut(self.group, first) || term.is_some_and(|it| it != kept.term) {
-                return;
+            let guessed = node.store.guessed(self.group);
+            if guessed.iter().any(|run| run.contains(&first)) {
+                let write = node.write_id();
+                node.store.begin_quarantine(self.group, write).unwrap();
+                self.life.must_rejoin = true;
             }
             self.log.truncate(matched);
             self.take_back(node, |node, group| node.cut(group, first.0));
@@ -106,7 +106,7 @@ impl Replica {
 
     /// Also what is not synced here: the others are a quorum.
     pub(super) fn commit(&mut self, node: &mut Node) {
-        self.life.commit = self.peers.commit.min(self.matched());
+        self.life.commit = self.seen_through(node, self.peers.commit.min(self.matched()));
         node.store.commit(self.group, self.commit_index());
     }
 
@@ -260,6 +260,15 @@ impl Replica {
             .count()
     }
 
+    /// So many entries, or fewer: consensus takes those whose terms are guesses all at once, with one behind them.
+    fn seen_through(&self, node: &Node, entries: usize) -> usize {
+        let guessed = node.store.guessed(self.group);
+        let run = guessed
+            .iter()
+            .find(|run| run.contains(&LogIndex(entries as u64)));
+        run.map_or(entries, |run| count(*run.start()) - 1)
+    }
+
     pub(super) fn is_persisted(&self) -> bool {
         self.ends.len() == 1
     }
@@ -348,10 +357,16 @@ impl Replica {
 
     /// What the log knows of its terms without a read.
     pub(super) fn check_epochs(&self, node: &Node) {
+        let first = node.store.start(self.group).unwrap().position.first();
+        let guessed = node.store.guessed(self.group);
+        for EntryId { index, term } in self.log[count(first) - 1..].iter().map(|it| it.id) {
+            let told = node.store.term_at(self.group, index).unwrap();
+            let is_guess = guessed.iter().any(|run| run.contains(&index));
+            assert!(is_guess || told == Some(term), "the term of {index}");
+        }
         if node.store.first_hole(self.group).is_some() {
             return;
         }
-        let first = node.store.start(self.group).unwrap().position.first();
         let (mut known, mut all) = (
             node.store.epochs(self.group).unwrap().to_vec(),
             epochs_of(&self.log),

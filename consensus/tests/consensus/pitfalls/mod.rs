@@ -5,6 +5,7 @@
 pub(crate) mod bases;
 mod durability;
 pub(crate) mod elections;
+pub(crate) mod holes;
 pub(crate) mod reads;
 pub(crate) mod replication;
 mod slowness;

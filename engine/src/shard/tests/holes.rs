@@ -72,7 +72,7 @@ fn a_file_that_is_gone_is_made_anew_from_what_peers_have() {
 /// Seed 503891 of the simulator. The replica has an entry that nobody else has, right behind one
 /// that rots.
 #[test]
-fn what_follows_a_hole_is_cut_once_the_hole_is_filled() {
+fn what_follows_a_hole_is_cut_with_the_hole() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     let large = "held by all, and rotten on one".repeat(50);
@@ -89,10 +89,6 @@ fn what_follows_a_hole_is_cut_once_the_hole_is_filled() {
     let answer = cluster.ask(leader, produce("after"));
     assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
     cluster.mend(1);
-    cluster.run(10 * SECOND);
-    assert_eq!(cluster.report(1).gauges.frozen, 0);
-    assert!(cluster.status(1).commit_index < cluster.status(leader).commit_index);
-    cluster.drop_supplies(false);
     cluster.run_until(|cluster| cluster.report(1).gauges.quarantined == 0);
     cluster.run(2 * SECOND);
     assert_eq!(
@@ -332,7 +328,7 @@ fn left_with_a_tail(cluster: &mut Cluster) {
 
 /// Seeds 2345 and 12596 of the simulator. Nobody can fill that hole to its end.
 #[test]
-fn a_hole_across_the_end_of_what_others_have_is_cut_there() {
+fn a_hole_across_the_end_of_what_others_have_is_cut() {
     let mut cluster = Cluster::new(3);
     produced(cluster.ask(1, produce("before the hole")));
     left_with_a_tail(&mut cluster);
@@ -354,11 +350,9 @@ fn a_hole_across_the_end_of_what_others_have_is_cut_there() {
     }
 }
 
-/// Where the leader's log leaves that hole is not known for sure, so it is neither filled nor cut.
 #[test]
-fn such_a_hole_that_hides_an_election_too_is_left_by_a_base() {
+fn so_is_one_that_hides_an_election_too() {
     let mut cluster = Cluster::new(3);
-    cluster.configure(keeping(None));
     produced(cluster.ask(1, produce("before the hole")));
     let_lead(&mut cluster, 2);
     let_lead(&mut cluster, 1);
@@ -366,45 +360,81 @@ fn such_a_hole_that_hides_an_election_too_is_left_by_a_base() {
     cluster.restart_without_between(1, "before the hole", "behind the hole");
     let leader = cluster.run_until_led_by_other(1);
     cluster.mend(1);
-    cluster.run(SECOND);
-    write(&mut cluster, 60);
-    assert!(cluster.status(1).commit_index < cluster.status(leader).commit_index);
-    outgrows_its_hole(cluster);
+    cluster.run_until(|cluster| cluster.report(1).gauges.quarantined == 0);
+    produced(cluster.ask(leader, produce("after")));
+    let_lead(&mut cluster, 1);
+    assert_eq!(cluster.status(1).high_watermark.0, 3);
+    assert!(serves_all(&mut cluster, 1));
 }
 
-/// The entries of that hole are taken for ones of the term before, so the leader's seem to conflict with them.
-/// They are committed, and only one other replica has them.
+/// The entries of that hole are committed, and only one other replica has them. The power fails in each of the
+/// turns that follow the cut.
 #[test]
-fn a_hole_that_hides_an_election_is_not_cut_for_what_it_held() {
-    let large = "x".repeat(400_000);
+fn a_replica_that_has_cut_a_hole_votes_for_nobody_who_lacks_what_it_held() {
+    for turns in 0..8 {
+        let mut cluster = Cluster::new(3);
+        let large = "x".repeat(400_000);
+        // Files become large enough for a hole of more than one append.
+        for _ in 0..8 {
+            produced(cluster.ask(1, produce(&large)));
+        }
+        produced(cluster.ask(1, produce("before the hole")));
+        cluster.cut(3);
+        let_lead(&mut cluster, 2);
+        let_lead(&mut cluster, 1);
+        for _ in 0..3 {
+            produced(cluster.ask(1, produce(&large)));
+        }
+        let committed = cluster.status(1).commit_index;
+        cluster.drop_appends(true);
+        cluster.submit(1, produce("behind the hole"));
+        cluster.cut(1);
+        cluster.restart_without_between(1, "before the hole", "behind the hole");
+        cluster.mend(3);
+        assert_eq!(cluster.run_until_led_by_other(1), 2);
+        cluster.cut(3);
+        cluster.drop_appends(false);
+        cluster.mend(1);
+        cluster.run_until(|cluster| cluster.status(1).last_index < committed);
+        cluster.cut(2);
+        (0..turns).for_each(|_| _ = cluster.round());
+        cluster.restart(1);
+        cluster.mend(3);
+        cluster.run(30 * SECOND);
+        for number in [1, 3] {
+            let status = cluster.status(number);
+            assert!(!status.is_leader || status.last_index > committed);
+        }
+        cluster.mend(2);
+        cluster.run_until(|cluster| cluster.report(1).gauges.quarantined == 0);
+        cluster.run(5 * SECOND);
+        let_lead(&mut cluster, 1);
+        assert!(cluster.status(1).high_watermark.0 >= 12);
+        assert!(serves_all(&mut cluster, 1));
+    }
+}
+
+/// Node 1 lacks a file, and a later entry with one behind it that nobody else has.
+#[test]
+fn a_hole_below_one_that_is_cut_is_filled_after_that() {
     let mut cluster = Cluster::new(3);
-    // Files become large enough for a hole of more than one append.
-    for _ in 0..8 {
-        produced(cluster.ask(1, produce(&large)));
-    }
-    produced(cluster.ask(1, produce("before the hole")));
-    cluster.cut(3);
-    let_lead(&mut cluster, 2);
-    let_lead(&mut cluster, 1);
-    for _ in 0..3 {
-        produced(cluster.ask(1, produce(&large)));
-    }
-    let committed = cluster.status(1).commit_index;
-    cluster.drop_appends(true);
-    cluster.submit(1, produce("behind the hole"));
-    cluster.cut(1);
-    cluster.restart_without_between(1, "before the hole", "behind the hole");
-    cluster.mend(3);
-    assert_eq!(cluster.run_until_led_by_other(1), 2);
-    cluster.drop_appends(false);
-    cluster.run(SECOND);
+    cluster.configure(keeping(None));
+    write(&mut cluster, 40);
+    left_with_a_tail(&mut cluster);
+    cluster.drop_supplies(true);
+    cluster.rot(1, "groups/5/0000000004.log", b"lost, and held by one");
+    cluster.restart_without(1, "groups/5/0000000002.log");
+    let leader = cluster.run_until_led_by_other(1);
     cluster.mend(1);
-    cluster.run_until(|cluster| {
-        let status = cluster.status(1);
-        assert!(status.last_index >= committed, "it might vote for less");
-        status.commit_index > committed && cluster.report(1).gauges.quarantined == 0
-    });
+    produced(cluster.ask(leader, produce("after")));
+    cluster.run(5 * SECOND);
+    let commits = [1, leader].map(|it| cluster.status(it).commit_index);
+    assert_eq!(commits[0], commits[1]);
+    assert_eq!(cluster.report(1).gauges.quarantined, 1);
+    cluster.drop_supplies(false);
+    cluster.run_until(|cluster| cluster.report(1).gauges.quarantined == 0);
     let_lead(&mut cluster, 1);
+    assert_eq!(produced(cluster.ask(1, produce_as(7, 0))), 40, "a retry");
     assert!(serves_all(&mut cluster, 1));
 }
 
@@ -434,4 +464,34 @@ fn replicas_that_lack_the_same_take_turns_ever_more_slowly() {
     cluster.run(600 * SECOND);
     let terms = cluster.status(1).leader_epoch.get();
     assert!((10..40).contains(&terms), "{terms}");
+}
+
+/// The leader's hole begins with an election, so its entries there are taken for ones of the term before. Of
+/// that term a deposed leader has one in the same place, which was never committed.
+#[test]
+fn a_leader_vouches_for_no_entry_by_a_term_that_it_has_guessed() {
+    let mut cluster = Cluster::new(3);
+    produced(cluster.ask(1, produce("before the hole")));
+    cluster.drop_appends(true);
+    cluster.submit(1, produce("held by one"));
+    cluster.cut(1);
+    cluster.drop_appends(false);
+    let leader = cluster.run_until_led_by_other(1);
+    let damaged = 5 - leader;
+    for value in [&"in the hole".repeat(100), "behind the hole"] {
+        produced(cluster.ask(leader, produce(value)));
+    }
+    cluster.run(3 * SECOND);
+    cluster.drop_supplies(true);
+    cluster.restart_without_between(damaged, "before the hole", "behind the hole");
+    cluster.run(SECOND);
+    let_lead(&mut cluster, damaged);
+    let committed = cluster.bodies(1);
+    cluster.mend(1);
+    cluster.run(2 * SECOND);
+    assert_eq!(cluster.bodies(1), committed);
+    cluster.drop_supplies(false);
+    cluster.run(10 * SECOND);
+    assert_eq!(cluster.bodies(1), cluster.bodies(leader));
+    assert!((1..=3).all(|it| cluster.report(it).gauges.frozen == 0));
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use highwater_log::{EntryId, LogIndex, Store};
+use highwater_log::{LogIndex, Store};
 
 use super::super::disk::SimStorage;
 use super::super::oracle::{Violation, demand};
@@ -43,16 +43,15 @@ impl World {
             && self.is_at_rest_but_for(&excused)
     }
 
-    /// Whether it has one of the holes that go only with retention (ARCHITECTURE.md).
+    /// Whether it has a hole that all others have freed, which goes only with retention (ARCHITECTURE.md).
     fn must_wait_for_retention(&self, node: &Node) -> bool {
         let others = self.nodes.values().filter(|other| other.id != node.id);
         let others: Vec<&SimStore> = others.flat_map(stores).collect();
         stores(node).any(|store| {
             store.groups().any(|group| {
-                store.first_hole(group).is_some_and(|hole| {
-                    others.iter().all(|it| !keeps(it, group, hole))
-                        || others.iter().any(|it| parts_unseen(store, it, group, hole))
-                })
+                store
+                    .first_hole(group)
+                    .is_some_and(|hole| others.iter().all(|it| !keeps(it, group, hole)))
             })
         })
     }
@@ -61,20 +60,6 @@ impl World {
 fn keeps(store: &SimStore, group: GroupId, index: LogIndex) -> bool {
     let start = store.start(group);
     start.is_ok_and(|start| start.position.before.index < index)
-}
-
-/// Whether a log has a tail that the other lacks, and where they first seem to differ a hole may hide the other's entry.
-fn parts_unseen(store: &SimStore, other: &SimStore, group: GroupId, hole: LogIndex) -> bool {
-    let others_id = |index| {
-        let term = other.term_at(group, index).ok()??;
-        Some(EntryId { index, term })
-    };
-    let Ok(last) = store.last(group) else {
-        return false;
-    };
-    let mut ids = (hole.0..=last.index.0).map(LogIndex).filter_map(others_id);
-    let conflict = ids.find(|id| store.term_at(group, id.index) != Ok(Some(id.term)));
-    others_id(last.index) != Some(last) && conflict.is_some_and(|id| store.may_hide(group, id))
 }
 
 fn is_whole(node: &Node) -> bool {

@@ -135,12 +135,6 @@ impl Copying {
         self.fillers.iter().find_map(Filler::missing)
     }
 
-    /// The place before the first of them.
-    pub(super) fn before_wanted(&self) -> Option<Position> {
-        let filler = self.fillers.iter().find(|it| it.missing().is_some());
-        filler.map(Filler::reached)
-    }
-
     /// Whether entries are missing whose frames lie below `to`.
     pub(super) fn wanted_below(&self, to: u64) -> bool {
         let mut fillers = self.fillers.iter();

@@ -355,10 +355,6 @@ impl RepairJob {
         self.copying.as_ref()?.wanted()
     }
 
-    pub(super) fn before_wanted(&self) -> Option<Position> {
-        self.copying.as_ref()?.before_wanted()
-    }
-
     pub(super) fn supplied_bytes(&self) -> u64 {
         self.copying.as_ref().map_or(0, Copying::supplied_bytes)
     }

@@ -155,13 +155,21 @@ impl<S: Storage> Store<S> {
     ///
     /// # Errors
     ///
-    /// [`ReadError::UnknownGroup`] or [`ReadError::Failed`].
+    /// [`ReadError::UnknownGroup`] or [`ReadError::Failed`]; [`ReadError::Quarantined`] if it ends among entries
+    /// whose terms are [guessed](Store::guessed): an end that is too low would be a truncation to who asks.
     pub fn epoch_end(
         &self,
         group: GroupId,
         term: Term,
     ) -> Result<Option<(Term, Offset)>, ReadError> {
         let state = self.readable(group)?;
+        for run in state.guessed() {
+            let (first, last) = run.into_inner();
+            let [before, behind] = [first.before(), last.next()].map(|it| state.epochs.term_at(it));
+            if (before..behind).contains(&Some(term)) {
+                return Err(ReadError::Quarantined { first });
+            }
+        }
         Ok(state.epochs.end_of(term, state.end.offset))
     }
 }

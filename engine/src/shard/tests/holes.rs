@@ -438,6 +438,39 @@ fn a_hole_below_one_that_is_cut_is_filled_after_that() {
     assert!(serves_all(&mut cluster, 1));
 }
 
+/// A consumer has read into what is a hole now, and asks a new leader where the epoch of that has ended.
+#[test]
+fn an_epoch_that_ends_in_a_hole_is_not_said_to_end_before_it() {
+    let mut cluster = Cluster::new(3);
+    produced(cluster.ask(1, produce("before the hole")));
+    produced(cluster.ask(1, produce(&"in the hole".repeat(100))));
+    let first = cluster.status(1).leader_epoch;
+    let_lead(&mut cluster, 2);
+    let second = cluster.status(2).leader_epoch;
+    produced(cluster.ask(2, produce("behind the hole")));
+    cluster.run(SECOND);
+    cluster.drop_supplies(true);
+    cluster.restart_without_between(3, "before the hole", "behind the hole");
+    cluster.run(SECOND);
+    let_lead(&mut cluster, 3);
+    let end_of = |cluster: &mut Cluster, epoch| {
+        let op = Op::EpochEnd {
+            epoch,
+            current_leader_epoch: None,
+        };
+        match cluster.ask(3, op) {
+            Some(Ok(Outcome::EpochEnd { end_offset, .. })) => end_offset.map(|it| it.0),
+            Some(Err(OpError::Storage(_))) => None,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(end_of(&mut cluster, first), None);
+    assert_eq!(end_of(&mut cluster, second), Some(3));
+    cluster.drop_supplies(false);
+    cluster.run_until(|cluster| cluster.report(3).gauges.quarantined == 0);
+    assert_eq!(end_of(&mut cluster, first), Some(2));
+}
+
 #[test]
 fn a_log_is_whole_when_one_hole_is_filled_and_the_other_cut() {
     let mut cluster = Cluster::new(3);

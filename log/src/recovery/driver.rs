@@ -107,7 +107,11 @@ pub(crate) fn read_groups<S: Storage>(
         let record = directory.records.get(&group);
         let known = record.and_then(|record| record.quarantine);
         rescan_sealed(io, group, known, &mut files, &mut bad_bytes)?;
-        each(io, group, image_of(group, record, files, alarms))?;
+        let mut image = image_of(group, record, files, alarms.clone());
+        while rescan_replayed(io, group, &mut image, &mut bad_bytes)? {
+            image = image_of(group, record, image.files, alarms.clone());
+        }
+        each(io, group, image)?;
     }
     Ok(opener.close(io)?)
 }
@@ -399,6 +403,45 @@ fn rescan_sealed<S: Storage>(
         }
     }
     Ok(())
+}
+
+/// Reads the frames of sealed files that will be replayed, since their snapshots are of entries that a quarantine
+/// gives up. Whether one of them is damaged too, and has to be judged without its footer: a replay would pass
+/// what is bad, and the owner would not know what it has missed.
+fn rescan_replayed<S: Storage>(
+    io: &mut Blocking<'_, S>,
+    group: GroupId,
+    image: &mut GroupImage,
+    bad_bytes: &mut u64,
+) -> Result<bool, OpenError> {
+    let verdict = &image.verdict;
+    if verdict.quarantine.as_ref().is_none_or(|it| !it.reaches_end) {
+        return Ok(false);
+    }
+    for (file, judged) in image.files.iter_mut().zip(&verdict.files).rev() {
+        let (&FileVerdict::Visible { first, last }, Body::Sealed(_), Ok(identity)) =
+            (judged, &file.body, &file.identity)
+        else {
+            continue;
+        };
+        if first > verdict.last {
+            continue;
+        }
+        if file.snapshot().is_some_and(|it| it.at <= verdict.last) {
+            break;
+        }
+        let path = paths::segment(group, file.sequence);
+        let open = io.open(&path, false)?;
+        let scanned = io.salvage(bad_bytes, |io| scan_file(io, &open, identity));
+        let (scan, bad_blocks) = scanned.map_err(|error| scan_error(&path, error))?;
+        io.close(open.file)?;
+        if bad_blocks.first().is_some() || scan.end.is_none_or(|end| end.before.index < last) {
+            file.body = Body::Scanned(Box::new(scan));
+            file.bad_blocks = bad_blocks;
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn begin_of(file: &FileImage) -> Option<BeginView> {

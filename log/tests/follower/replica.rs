@@ -348,11 +348,7 @@ impl Replica {
             replayed.iter().all(|it| ids.contains(it)),
             "what was cut is back"
         );
-        // One fault has a sealed file replayed, in which another is not known yet.
-        assert!(
-            self.rots > 1 || replayed == ids,
-            "the replay is not what follows {at}"
-        );
+        assert!(replayed == ids, "the replay is not what follows {at}");
     }
 
     /// What the log knows of its terms without a read.

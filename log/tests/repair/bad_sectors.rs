@@ -251,3 +251,28 @@ fn a_damaged_file_takes_no_more_writes() {
         assert_ne!(last, path, "readable: {is_readable}");
     }
 }
+
+/// Seed 283 of the simulator's profile `holes`. The footers have the owner's state as of entries that the quarantine gives
+/// up, so their files are replayed; and what a replay passes, the owner does not know.
+#[test]
+fn a_quarantine_reaches_down_to_damage_in_a_sealed_file_that_it_has_replayed() {
+    let healthy = files_of(20, 7_000);
+    let ((path, at), last) = (place_of(&healthy, 15), place_of(&healthy, 40));
+    assert!(sealed_paths(&healthy).contains(&path));
+    for is_refused in [true, false] {
+        let disk = healthy.fork();
+        disk.corrupt(&last.0, last.1, &[0; 64]).unwrap();
+        match is_refused {
+            true => disk.set_bad_sector(&path, at + BLOCK, true).unwrap(),
+            false => disk.corrupt(&path, at, &[0; 64]).unwrap(),
+        }
+        for _ in 0..2 {
+            let (_, recovered) = start(&disk, 1).unwrap();
+            assert!(must_rejoin(&recovered));
+            let found = recovered.group(GROUP);
+            let replayed: Vec<u64> = found.replay.iter().map(|it| it.id.index.0).collect();
+            assert_eq!(found.last.index, LogIndex(14));
+            assert_eq!(replayed, Vec::from_iter(1..=14));
+        }
+    }
+}

@@ -537,13 +537,14 @@ impl Group {
 
     /// Whether the journal is yet to be told of its synced position.
     pub(crate) fn has_moved(&self) -> bool {
-        self.record.quarantine.is_none() && self.record.position != self.position
+        !self.is_quarantined_to_end() && self.record.position != self.position
     }
 
     /// What the journal is to hold now.
     pub(crate) fn next_record(&mut self) -> GroupRecord {
         self.record.sequence += 1;
-        if self.record.quarantine.is_none() {
+        // Beside a hole it goes on acknowledging, and nothing else vouches for its last write.
+        if !self.is_quarantined_to_end() {
             self.record.position = self.position;
         }
         self.record.commit = self.durable_commit();

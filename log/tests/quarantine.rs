@@ -309,3 +309,17 @@ fn a_sealed_file_that_was_cut_into_is_sealed_again() {
     assert_eq!(recovered.alarms, []);
     assert_eq!(node.read_all(GROUP).len(), 22);
 }
+
+/// Seed 1870 of the simulator's profile `holes`. Such a replica acknowledges, and would have voted with less than that.
+#[test]
+fn rot_in_the_last_write_of_an_idle_log_with_a_hole_is_no_torn_tail() {
+    let disk = ten_entries();
+    damage(&disk, 5);
+    let (mut node, _) = open_disk(&disk);
+    node.append(GROUP, 1, 1);
+    node.idle();
+    drop(node);
+    damage(&disk, 11);
+    let (_, recovered) = open_disk(&disk);
+    assert_eq!(holes(&recovered).map(|it| it.2), Some(true));
+}

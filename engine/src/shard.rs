@@ -471,9 +471,12 @@ impl<S: Storage, V: Service> Shard<S, V> {
                 });
             }
             Event::Repaired {
-                group, is_whole, ..
+                group,
+                filled,
+                is_whole,
+                ..
             } => self.with_partition(now, group, |partition, env| {
-                partition.handle_repaired(env, is_whole);
+                partition.handle_repaired(env, &filled, is_whole);
             }),
             Event::Idle { group } => {
                 if let Some(partition) = self.partitions.get_mut(&group) {

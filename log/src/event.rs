@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_record::Offset;
 
 use crate::alarm::Alarm;
-use crate::entry::Entry;
+use crate::entry::{Entry, Replayed};
 use crate::error::ReadError;
 use crate::ids::{GroupId, LogIndex, Sequence, Ticket, WriteId};
 use crate::storage::StorageError;
@@ -92,8 +92,9 @@ pub enum Event {
         group: GroupId,
         /// Which file.
         sequence: Sequence,
-        /// How many entries were filled in.
-        entries: u64,
+        /// The entries that were filled in and are part of the log, ascending. Only now are they known to
+        /// be what was there: a peer may [supply](crate::Store::supply) those of another log.
+        filled: Vec<Replayed>,
         /// Whether the log has no hole any more: then the journal's quarantine ends.
         is_whole: bool,
     },

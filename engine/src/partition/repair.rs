@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use highwater_consensus::{Lane, LogIndex, NodeId, Session};
 use highwater_log::storage::Storage;
-use highwater_log::{self as log, Entry, EntryKind, Read, ReadError};
+use highwater_log::{self as log, Entry, EntryKind, Read, ReadError, Replayed};
 use highwater_record::{BatchHeader, Vacant};
 
 use super::read::{PendingRead, READS_MAX};
@@ -161,10 +161,7 @@ impl Partition {
             return;
         }
         match env.store.supply(self.group, entries) {
-            Ok(()) => {
-                self.supplier.has_supplied = true;
-                entries.iter().for_each(|entry| self.learn(entry));
-            }
+            Ok(()) => self.supplier.has_supplied = true,
             Err(error) => {
                 tracing::warn!(group = self.group.0, from = from.0, %error, "not what was there");
             }
@@ -172,9 +169,9 @@ impl Partition {
     }
 
     /// What producers have written in a hole was not known either.
-    fn learn(&mut self, entry: &Entry) {
+    fn learn(&mut self, entry: &Replayed) {
         if entry.kind == EntryKind::Data
-            && let Ok(header) = BatchHeader::read(&entry.body)
+            && let Ok(header) = BatchHeader::read(entry.front())
         {
             let index = positions::index_from_log(entry.id.index);
             self.producers
@@ -183,7 +180,13 @@ impl Partition {
     }
 
     /// A file is whole again; all of the log may be.
-    pub(crate) fn handle_repaired<S: Storage>(&mut self, env: &mut Env<'_, S>, is_whole: bool) {
+    pub(crate) fn handle_repaired<S: Storage>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        filled: &[Replayed],
+        is_whole: bool,
+    ) {
+        filled.iter().for_each(|entry| self.learn(entry));
         let (Ok(epochs), Ok(start)) = (env.store.epochs(self.group), env.store.start(self.group))
         else {
             return;

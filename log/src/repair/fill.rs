@@ -3,7 +3,7 @@
 use highwater_record::{Offset, crc32c};
 
 use super::{Behind, Gap};
-use crate::entry::{Entry, Epoch, Position};
+use crate::entry::{Entry, Epoch, Position, Replayed};
 use crate::format::frame::{FrameHeader, FrameKind, LAG_NONE, frame_len};
 use crate::ids::{EntryId, GroupId, LogIndex};
 use crate::points::Points;
@@ -49,8 +49,8 @@ pub(crate) struct Filler {
     bytes: Vec<u8>,
     /// The terms that begin in the gap, as far as it is filled.
     epochs: Vec<Epoch>,
-    /// The place behind each entry that came.
-    filled: Vec<Position>,
+    /// The entries that came.
+    filled: Vec<Replayed>,
     /// Where some of them lie.
     points: Points,
     /// Where some entries of the gap began before, ascending: the file's index says so, or their headers
@@ -106,8 +106,8 @@ impl Filler {
         &self.epochs
     }
 
-    /// The place behind each entry that filled it.
-    pub(crate) fn filled(&self) -> &[Position] {
+    /// The entries that filled it.
+    pub(crate) fn filled(&self) -> &[Replayed] {
         &self.filled
     }
 
@@ -149,7 +149,8 @@ impl Filler {
         self.points.push(&header, self.position, timestamp);
         self.position = end;
         self.at = position_after(&header);
-        self.filled.push(self.at);
+        self.filled
+            .push(Replayed::new(&header, entry.kind, &entry.body));
         if self.missing().is_some() {
             return Ok(());
         }

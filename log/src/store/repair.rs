@@ -20,7 +20,7 @@ use std::time::Duration;
 use super::open::first_frame;
 use super::{Action, Store};
 use crate::config::SEGMENT_BYTES_MIN;
-use crate::entry::{Entry, Position};
+use crate::entry::{Entry, Position, Replayed};
 use crate::event::Event;
 use crate::format::identity::FileIdentity;
 use crate::group::Group;
@@ -335,7 +335,7 @@ impl<S: Storage> Store<S> {
             segment.unseal();
         }
         let stale = segment.take_copy(written_end, bytes);
-        learn_what_was_filled(state, job);
+        let filled = learn_what_was_filled(state, job);
         if job.is_in(state) {
             state.damage.suspects.remove(&sequence);
             state.set_holes(covers, &[]);
@@ -360,7 +360,7 @@ impl<S: Storage> Store<S> {
         self.events.push(Event::Repaired {
             group,
             sequence,
-            entries,
+            filled,
             is_whole,
         });
         self.announce_closed_of(group);
@@ -425,8 +425,8 @@ impl<S: Storage> Store<S> {
 }
 
 /// Place, terms, chains and times of the entries that a copy has brought back, but for those that were cut while it was
-/// renamed. The repair that follows such a cut finds the file whole, and learns nothing.
-fn learn_what_was_filled(state: &mut Group, job: &RepairJob) {
+/// renamed. The repair that follows such a cut finds the file whole, and learns nothing. Gives those entries.
+fn learn_what_was_filled(state: &mut Group, job: &RepairJob) -> Vec<Replayed> {
     let (_, covered) = job.covers();
     let holes = state
         .damage
@@ -443,13 +443,19 @@ fn learn_what_was_filled(state: &mut Group, job: &RepairJob) {
         job.points().for_each(|it| segment.points.mend(it));
         segment.points.cut(kept.next());
     }
+    let mut all = Vec::new();
     for (before, filled) in job.filled().filter(|(it, _)| it.before.index <= kept) {
-        let count = filled.partition_point(|it| it.before.index <= kept);
-        state.marks.fill(before, &filled[..count]);
+        let filled = &filled[..filled.partition_point(|it| it.id.index <= kept)];
+        if !job.is_sealed() {
+            let places: Vec<Position> = filled.iter().map(Replayed::position).collect();
+            state.marks.fill(before, &places);
+        }
+        all.extend_from_slice(filled);
     }
     let mut epochs = job.epochs();
     epochs.retain(|it| it.first_index <= kept);
     state.epochs.mend(&epochs);
+    all
 }
 
 /// What can be done for a group now.

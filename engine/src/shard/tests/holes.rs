@@ -528,3 +528,34 @@ fn a_leader_vouches_for_no_entry_by_a_term_that_it_has_guessed() {
     assert_eq!(cluster.bodies(1), cluster.bodies(leader));
     assert!((1..=3).all(|it| cluster.report(it).gauges.frozen == 0));
 }
+
+/// Seed 1519 of the simulator's profile `holes`. The deposed leader has a batch where the hole has a no-op, and gives that
+/// before anybody gives what was there.
+#[test]
+fn what_a_peer_has_given_in_vain_is_no_batch_of_this_log() {
+    let mut cluster = Cluster::new(3);
+    produced(cluster.ask(1, produce("before the hole")));
+    cluster.drop_appends(true);
+    cluster.submit(1, produce_as(7, 0));
+    cluster.cut(1);
+    cluster.drop_appends(false);
+    let leader = cluster.run_until_led_by_other(1);
+    let damaged = 5 - leader;
+    for value in [&"in the hole".repeat(100), "behind the hole"] {
+        produced(cluster.ask(leader, produce(value)));
+    }
+    cluster.run(3 * SECOND);
+    cluster.cut(leader);
+    cluster.drop_appends(true);
+    cluster.mend(1);
+    cluster.restart_without_between(damaged, "before the hole", "behind the hole");
+    cluster.run_until(|cluster| cluster.report(1).partitions.entries_supplied > 0);
+    cluster.round();
+    cluster.cut(1);
+    cluster.drop_appends(false);
+    cluster.mend(leader);
+    cluster.run_until(|cluster| cluster.report(damaged).gauges.quarantined == 0);
+    cluster.run(10 * SECOND);
+    let_lead(&mut cluster, damaged);
+    assert_eq!(produced(cluster.ask(damaged, produce_as(7, 0))), 3);
+}

@@ -3,7 +3,7 @@
 use highwater_record::{Buffer, crc32c};
 
 use super::job::STEP_BYTES;
-use crate::entry::{Entry, Epoch, Position};
+use crate::entry::{Entry, Epoch, Position, Replayed};
 use crate::format::footer::{Footer, RangeHash, VERIFIED_BLOCK};
 use crate::format::identity::FileIdentity;
 use crate::ids::LogIndex;
@@ -113,8 +113,8 @@ impl Copying {
             .collect()
     }
 
-    /// The place before each gap, and behind each entry that filled it.
-    pub(super) fn filled(&self) -> impl Iterator<Item = (&Position, &[Position])> {
+    /// The place before each gap, and the entries that filled it.
+    pub(super) fn filled(&self) -> impl Iterator<Item = (&Position, &[Replayed])> {
         let fillers = self.fillers.iter();
         fillers.map(|filler| (&filler.gap().before, filler.filled()))
     }

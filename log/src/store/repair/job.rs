@@ -6,7 +6,7 @@ use highwater_record::{Buffer, OnDemand};
 
 use super::copy::{Copied, Copying, Front};
 use super::{GivenUp, Gone};
-use crate::entry::{Entry, Epoch, Position};
+use crate::entry::{Entry, Epoch, Position, Replayed};
 use crate::format::begin::{Begin, Reason};
 use crate::format::footer::{
     FOOTER_BYTES_MAX, Footer, FooterOf, TRAILER_LEN, Trailer, VERIFIED_BLOCK,
@@ -333,11 +333,14 @@ impl RepairJob {
         self.copying.as_ref().map_or(0, Copying::written_end)
     }
 
-    /// The place before each gap of a file that is not sealed, and behind each entry that filled
-    /// it. What is sealed is committed, and never cut.
-    pub(super) fn filled(&self) -> impl Iterator<Item = (&Position, &[Position])> {
-        let copying = self.copying.iter().filter(|_| self.footer.is_none());
-        copying.flat_map(Copying::filled)
+    /// The place before each gap, and the entries that filled it.
+    pub(super) fn filled(&self) -> impl Iterator<Item = (&Position, &[Replayed])> {
+        self.copying.iter().flat_map(Copying::filled)
+    }
+
+    /// Whether the copy has a footer: then its entries are committed, and never cut.
+    pub(super) fn is_sealed(&self) -> bool {
+        self.footer.is_some()
     }
 
     /// Where what filled each gap lies, unless a footer has said so all along.

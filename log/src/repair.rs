@@ -44,6 +44,18 @@ impl Gap {
         self.before.first()
     }
 
+    /// This gap and all that follows it in a file that ends with `end`, at the byte `to` if that is known.
+    pub(crate) fn widened(&self, end: Position, to: Option<u64>) -> Gap {
+        Gap {
+            before: self.before,
+            last: end.before.index,
+            from: self.from,
+            to,
+            behind: Behind::End(end),
+            headers: Vec::new(),
+        }
+    }
+
     /// Whether no entry is missing, though bytes are bad.
     pub(crate) fn is_empty(&self) -> bool {
         self.last < self.first()

@@ -22,6 +22,9 @@ pub(crate) struct KnownDamage {
     pub(crate) repair_passed: Option<Sequence>,
     /// How long a file must be that is made anew or was cut short, as far as attempts have shown.
     pub(crate) made_bytes: u64,
+    /// Whether the next repair keeps nothing behind a file's first gap. Frames there may be copies in the wrong
+    /// place (F15), between which nothing fits; but a peer may have only a part. So attempts take turns.
+    pub(crate) distrusts_rest: bool,
     /// Hidden files that are kept until the replica has rejoined.
     pub(crate) kept: Vec<Sequence>,
 }

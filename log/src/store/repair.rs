@@ -321,6 +321,7 @@ impl<S: Storage> Store<S> {
             .expect("it is not unlinked meanwhile");
         state.chores.unlinking = false;
         state.damage.made_bytes = 0;
+        state.damage.distrusts_rest = false;
         let written_end = job.written_end();
         if is_gone && !state.take_made(job.made()) {
             // The group's log has changed: nothing is missing there any more.
@@ -392,6 +393,8 @@ impl<S: Storage> Store<S> {
         let is_renaming = job.is_renaming();
         if let Some(state) = self.groups.get_mut(&group).filter(|_| !is_outgrown) {
             state.damage.repair_passed = Some(sequence);
+            let is_misfit = matches!(reason, GivenUp::Fill(_) | GivenUp::Copy(_));
+            state.damage.distrusts_rest = is_misfit && !job.distrusts_rest();
             // What was held up by the renaming goes on.
             state.chores.unlinking &= !is_renaming;
         }

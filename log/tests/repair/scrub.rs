@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use super::{files_of, is_whole, repair, sealed_files, sealed_paths};
+use super::{files_of, is_whole, place_of, repair, sealed_files, sealed_paths};
 use crate::common::meddling::{Fate, Meddling};
 use crate::common::{GROUP, Node, Recover, open_disk, open_with};
 use highwater_log::StoreConfig;
@@ -107,6 +107,36 @@ fn f15_blocks_that_lie_where_others_should_are_found_and_mended() {
 }
 
 /// Whether a start finds the log's end in doubt.
+/// Seeds 95000493 of the simulator's profile `disk`, and 2492 of `holes`.
+/// A copy of what a hole lacks, or ends with, lies elsewhere in the
+/// file; and then that is damaged too.
+#[test]
+fn f15_so_are_they_beside_another_hole() {
+    // The first file is sealed, or the only one.
+    for healthy in [files_of(500, 200), files_of(100, 200)] {
+        let path = &place_of(&healthy, 1).0;
+        let bytes = healthy.contents(path).unwrap();
+        for (lost, from, to) in [(2, 3, 5), (2, 2, 3), (3, 3, 5), (4, 5, 2), (3, 4, 5)] {
+            let (disk, context) = (
+                healthy.fork(),
+                format!("{lost} lost, {from} at {to} of {path}"),
+            );
+            disk.corrupt(path, lost * 4_096 + 1_000, &[0; 3_096])
+                .unwrap();
+            let block = &bytes[from * 4_096..(from + 1) * 4_096];
+            disk.corrupt(path, to * 4_096, block).unwrap();
+            assert!(!reaches_end(&disk.fork()), "{context}");
+            let mut node = scrubbing(&disk);
+            while node.now < Duration::from_secs(40) {
+                repair(&mut node, &healthy);
+                node.now += Duration::from_millis(50);
+            }
+            drop(node);
+            is_whole(&disk, &healthy, &context);
+        }
+    }
+}
+
 fn reaches_end(disk: &MemoryDisk) -> bool {
     let (_, recovered) = open_disk(disk);
     let quarantine = recovered.group(GROUP).quarantine.as_ref();

@@ -124,6 +124,7 @@ struct Facts {
     indexed: Vec<(LogIndex, u64)>,
     /// See [`Group::unseen`].
     unseen: Vec<(LogIndex, LogIndex)>,
+    distrusts_rest: bool,
 }
 
 /// Bytes that are being read. What the disk refuses is read again block by block.
@@ -165,6 +166,7 @@ impl RepairJob {
                     .then_some((segment.end, segment.written_end)),
                 recycled: segment.recycled,
                 unseen: group.unseen(),
+                distrusts_rest: group.damage.distrusts_rest,
                 indexed: segment
                     .points
                     .as_slice()
@@ -219,6 +221,7 @@ impl RepairJob {
                 len: identity.size,
                 indexed: Vec::new(),
                 unseen: Vec::new(),
+                distrusts_rest: false,
                 start: before,
                 end: behind,
                 sealed: None,
@@ -289,6 +292,11 @@ impl RepairJob {
     fn kept_end(&self) -> Option<u64> {
         let sealed = self.segment.sealed.filter(|_| self.footer.is_none());
         sealed.map(|(_, written_end)| written_end)
+    }
+
+    /// Whether all behind the file's first gap is fetched anew.
+    pub(super) fn distrusts_rest(&self) -> bool {
+        self.segment.distrusts_rest
     }
 
     /// Whether entries are awaited.
@@ -732,7 +740,12 @@ impl RepairJob {
             .as_ref()
             .map_or(0, |footer| u64_of(footer.encoded_len(usize_of(self.align))));
         let end = self.len - footer_len;
-        let kept_end = self.kept_end().unwrap_or(end);
+        let mut kept_end = self.kept_end().unwrap_or(end);
+        if let Some(first) = self.gaps.first().filter(|_| facts.distrusts_rest) {
+            let to = self.footer.as_ref().map(|footer| footer.data_end);
+            kept_end = to.map_or(first.from, |_| kept_end);
+            self.gaps = vec![first.widened(facts.end, to)];
+        }
         let gaps = std::mem::take(&mut self.gaps).into_iter();
         let fillers =
             gaps.map(|gap| Filler::new(self.group, facts.salt, self.len, gap, &facts.indexed));

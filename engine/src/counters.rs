@@ -72,6 +72,8 @@ pub struct PartitionCounters {
     pub fetched_bytes: u64,
     /// Entries given to peers whose logs have holes.
     pub entries_supplied: u64,
+    /// Holes that were cut and fetched anew, since the leader's log differs in or before them.
+    pub holes_given_up: u64,
 }
 
 /// How a shard stands at a moment.

@@ -175,6 +175,8 @@ node_counters! {
     counter repaired_entries;
     /// Entries given to peers whose logs have holes.
     counter entries_supplied;
+    /// Holes that were cut and fetched anew, since the leader's log differs in or before them.
+    counter holes_given_up;
     /// Bytes of sealed files that the scrubber has read.
     counter scrubbed_bytes;
     /// Sealed files that the scrubber has looked at.
@@ -334,6 +336,7 @@ impl NodeCounters {
         self.fetched_records += partitions.fetched_records;
         self.fetched_bytes += partitions.fetched_bytes;
         self.entries_supplied += partitions.entries_supplied;
+        self.holes_given_up += partitions.holes_given_up;
         self.elections += partitions.elections;
         self.leaderships += partitions.leaderships;
         self.leaderships_given_back += partitions.leaderships_given_back;

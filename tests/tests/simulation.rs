@@ -91,6 +91,19 @@ fn every_profile_is_clean() {
     }
 }
 
+#[test]
+fn holes_where_logs_differ_are_given_up_and_nothing_is_lost() {
+    let plan_of = |seed| Plan::new(seed, 3, Profile::Holes);
+    let runs = check_all(plan_of, 270..310);
+    let reached = runs.iter().map(|(_, it)| &it.reached);
+    let given_up: u64 = reached.map(|it| it.count("a hole is given up")).sum();
+    assert!(given_up > 0);
+    // These have shown bugs.
+    for seed in [1_519, 1_870, 2_387, 2_492] {
+        check(&plan_of(seed));
+    }
+}
+
 /// With the loads of today. A seed may stop showing its bug when loads or faults are drawn anew.
 #[test]
 fn seeds_that_have_shown_a_bug_are_clean() {

@@ -57,6 +57,7 @@ impl Partition {
             group = self.group.0,
             "the leader's log differs in or before a hole: it is fetched anew, without a vote meanwhile"
         );
+        env.effects.counters.holes_given_up += 1;
         let write = positions::write_to_log(write);
         let staged = env.store.begin_quarantine(self.group, write);
         self.check_staged(staged);

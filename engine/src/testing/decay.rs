@@ -1,5 +1,7 @@
 //! What goes wrong with blocks at rest, and which may without more being lost than is survived.
 
+use std::collections::BTreeMap;
+
 use fastrand::Rng;
 use highwater_log::storage::MemoryDisk;
 
@@ -7,6 +9,18 @@ use super::disk::Disk;
 
 /// What is damaged at once.
 const BLOCK: usize = 4_096;
+
+/// How far from what was last written a hole begins, at most, and how long it is at most: in bytes.
+const HOLE_REACH: usize = 2 * BLOCK;
+
+/// Where damage is to fall.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Aim {
+    /// On any block of any file.
+    Anywhere,
+    /// Near the end of each log.
+    Ends,
+}
 
 /// What a disk has done to a block.
 #[derive(Debug, Clone, Copy)]
@@ -91,6 +105,47 @@ impl Disk {
         }
         self.disk.corrupt(&path, offset, &damaged).ok()?;
         Some(format!("{how:?} of {path} block {block}"))
+    }
+
+    /// Zeroes bytes of each group, shortly before the end of what was durable long ago; which ones.
+    pub(super) fn make_holes(&mut self, older: &MemoryDisk, pick: u64) -> Vec<String> {
+        let mut rng = Rng::with_seed(pick);
+        let mut files = self.disk.files();
+        files.retain(|path| path.starts_with("groups/"));
+        files.sort();
+        let mut ends = BTreeMap::new();
+        for path in &files {
+            if let Some(((group, _), end)) = path.rsplit_once('/').zip(self.old_end(older, path)) {
+                ends.insert(group, (path, end));
+            }
+        }
+        let mut holes = Vec::new();
+        for (path, end) in ends.into_values() {
+            // Behind the identity and a short `begin`.
+            let Some(from) = rng.choice((BLOCK + 256).max(end.saturating_sub(HOLE_REACH))..end)
+            else {
+                continue;
+            };
+            let len = rng.usize(1..=end - from);
+            let offset = u64::try_from(from).expect("files are small");
+            if self.disk.corrupt(path, offset, &vec![0; len]).is_ok() {
+                holes.push(format!("{len} zeros in {path} from {from} of {end} bytes"));
+            }
+        }
+        holes
+    }
+
+    /// Behind the last byte of a file's entries that was durable long ago, if it has any.
+    fn old_end(&self, older: &MemoryDisk, path: &str) -> Option<usize> {
+        let was = older.durable_contents(path).ok()?;
+        let is = self.disk.durable_contents(path).ok()?;
+        let same = was
+            .iter()
+            .zip(&is)
+            .take_while(|(was, is)| was == is)
+            .count();
+        let end = was[..same].iter().rposition(|byte| *byte != 0)? + 1;
+        (end > BLOCK + 512).then_some(end)
     }
 }
 

@@ -22,6 +22,9 @@ pub enum Profile {
     Net,
     /// Disks and nodes; the network is well.
     Disk,
+    /// As [`Swarm`](Profile::Swarm), and one node starts again and again with holes near the ends of its logs,
+    /// while it or another has been cut off.
+    Holes,
     /// More than the protocol promises to survive: data rots on any replica. It may stop; what
     /// it says must be true all the same.
     Beyond,
@@ -29,11 +32,12 @@ pub enum Profile {
 
 impl Profile {
     /// All of them.
-    pub const ALL: [Profile; 5] = [
+    pub const ALL: [Profile; 6] = [
         Profile::Swarm,
         Profile::Calm,
         Profile::Net,
         Profile::Disk,
+        Profile::Holes,
         Profile::Beyond,
     ];
 
@@ -45,6 +49,7 @@ impl Profile {
             Profile::Calm => "calm",
             Profile::Net => "net",
             Profile::Disk => "disk",
+            Profile::Holes => "holes",
             Profile::Beyond => "beyond",
         }
     }
@@ -56,11 +61,11 @@ impl Profile {
     }
 
     pub(super) fn has_net(self) -> bool {
-        matches!(self, Profile::Swarm | Profile::Net | Profile::Beyond)
+        !matches!(self, Profile::Calm | Profile::Disk)
     }
 
     pub(super) fn has_disk(self) -> bool {
-        matches!(self, Profile::Swarm | Profile::Disk | Profile::Beyond)
+        !matches!(self, Profile::Calm | Profile::Net)
     }
 }
 

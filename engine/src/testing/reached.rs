@@ -186,6 +186,7 @@ pub const POSSIBLE: &[&str] = &[
     "a fetch meets a damaged or failing disk",
     "a fetch meets no leader",
     "a fetch times out in the node",
+    "a hole is given up",
     "a hot node takes no more input",
     "a produce meets a damaged disk",
     "a produce meets no leader",

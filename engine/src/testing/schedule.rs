@@ -127,6 +127,14 @@ pub enum FaultKind {
         /// What, by chance.
         pick: u64,
     },
+    /// Near the end of each log of the plan's victim some entries are lost, and its power is cut: only the start
+    /// finds that, and cannot tell their terms (F14, F19).
+    Holes {
+        /// Whose.
+        node: NodeId,
+        /// Which entries, and how long until it is started again, by chance.
+        pick: u64,
+    },
     /// Somebody asks for a transfer of leadership.
     Transfer {
         /// Of which group and to whom, by chance.
@@ -164,6 +172,7 @@ impl FaultKind {
             FaultKind::Emptied { .. } => "emptied node",
             FaultKind::Rot { .. } => "bit rot",
             FaultKind::Decay { .. } => "decay",
+            FaultKind::Holes { .. } => "holes",
             FaultKind::Transfer { .. } => "transfer",
             FaultKind::DeleteRecords { .. } => "delete records",
             FaultKind::Flood { .. } => "flood",
@@ -290,7 +299,43 @@ pub(super) fn draw(plan: &Plan) -> Vec<Fault> {
         node: any(rng),
         requests: rng.u32(1..200),
     });
+    if let Some(victim) = victim.filter(|_| plan.profile == Profile::Holes) {
+        faults.extend(holes(plan, victim));
+    }
     faults.sort_by_key(|fault| fault.at);
+    faults
+}
+
+/// A node is cut off, and so is left with entries that nobody else has. Before it is back the victim has holes: in
+/// those entries, or where the others have elected without it.
+fn holes(plan: &Plan, victim: NodeId) -> Vec<Fault> {
+    let mut rng = stream(plan.seed, "holes");
+    let mut faults = Vec::new();
+    let mut at = Duration::from_millis(rng.u64(1_000..5_000));
+    while at < plan.turbulence {
+        let node = match rng.bool() {
+            true => victim,
+            false => another(&mut rng, plan.nodes, victim),
+        };
+        let peers = (1..=plan.nodes).map(NodeId).filter(|&peer| peer != node);
+        let lasts = Duration::from_millis(rng.u64(6_000..9_000));
+        let kind = FaultKind::Cut {
+            node,
+            peers: peers.collect(),
+            ways: (true, true),
+            noticed: false,
+            lasts,
+        };
+        faults.push(Fault { at, kind });
+        faults.push(Fault {
+            at: at + Duration::from_millis(rng.u64(1_000..3_000)),
+            kind: FaultKind::Holes {
+                node: victim,
+                pick: rng.u64(..),
+            },
+        });
+        at += lasts + Duration::from_millis(rng.u64(2_000..8_000));
+    }
     faults
 }
 

@@ -463,9 +463,10 @@ impl World {
                 node,
                 life,
                 older,
+                aim,
                 pick,
             } => {
-                self.decay(node, life, &older, pick);
+                self.decay(node, life, &older, aim, pick);
                 Ok(())
             }
             Event::PutBack { node } => {

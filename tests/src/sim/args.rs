@@ -8,7 +8,7 @@ use highwater_engine::testing::{Plan, Profile};
 
 /// How the binary is called.
 pub const HELP: &str = "usage: sim [--seeds N] [--first S] [--minutes M] [--nodes K] \
-    [--profile swarm|calm|net|disk|beyond] [--only FAULT,FAULT..] [--trace] [--history FILE] \
+    [--profile swarm|calm|net|disk|holes|beyond] [--only FAULT,FAULT..] [--trace] [--history FILE] \
     [--record]";
 
 /// What is to be run.

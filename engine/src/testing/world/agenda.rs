@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_log::storage::MemoryDisk;
 
+use super::super::decay::Aim;
 use super::super::network::Pair;
 use super::Place;
 use crate::{ConnId, Input, Lane, NodeId};
@@ -53,6 +54,7 @@ pub(super) enum Event {
         node: NodeId,
         life: u64,
         older: MemoryDisk,
+        aim: Aim,
         pick: u64,
     },
     /// A node is started again.

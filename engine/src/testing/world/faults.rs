@@ -5,6 +5,7 @@ use std::time::Duration;
 use highwater_log::storage::MemoryDisk;
 use highwater_record::Offset;
 
+use super::super::decay::Aim;
 use super::super::disk::Disk;
 use super::super::history::Action;
 use super::super::network::Pair;
@@ -33,7 +34,12 @@ impl World {
 
     /// Whether what a node's disk holds may be damaged.
     pub(super) fn may_rot(&self, node: NodeId) -> bool {
-        let decays = |fault: &Fault| matches!(fault.kind, FaultKind::Decay { .. });
+        let decays = |fault: &Fault| {
+            matches!(
+                fault.kind,
+                FaultKind::Decay { .. } | FaultKind::Holes { .. }
+            )
+        };
         let reads = self.plan.disk_read_errors + self.plan.disk_read_flips;
         let has_victim = reads > 0.0 || self.plan.faults.iter().any(decays);
         let is_victim = has_victim && self.plan.victim() == Some(node);
@@ -43,7 +49,7 @@ impl World {
     }
 
     /// Something is going to be damaged that is on a node's disk now, and settled.
-    fn begin_decay(&mut self, node: NodeId, pick: u64) {
+    fn begin_decay(&mut self, node: NodeId, aim: Aim, pick: u64) {
         let node_ = &self.nodes[&node];
         if !is_settled(node_) {
             return;
@@ -53,13 +59,14 @@ impl World {
             node,
             life,
             older,
+            aim,
             pick,
         };
         self.after(SETTLED, decay);
     }
 
     /// Damages what was on a node's disk some time ago, if nothing has happened to the node since.
-    pub(super) fn decay(&mut self, id: NodeId, life: u64, older: &MemoryDisk, pick: u64) {
+    pub(super) fn decay(&mut self, id: NodeId, life: u64, older: &MemoryDisk, aim: Aim, pick: u64) {
         let node = self.nodes.get_mut(&id).expect("nodes stay");
         if self.calm || node.life != life || !is_settled(node) {
             return;
@@ -69,9 +76,18 @@ impl World {
         } else {
             'b'
         };
-        if let Some(decayed) = node.disk.decay(older, copy, pick) {
+        let decayed = match aim {
+            Aim::Anywhere => node.disk.decay(older, copy, pick).into_iter().collect(),
+            Aim::Ends => node.disk.make_holes(older, pick),
+        };
+        for decayed in decayed {
             self.report.count("damaged block");
             self.trace.note(self.now, || format!("{id}: {decayed}"));
+        }
+        if aim == Aim::Ends {
+            self.power_cut(id);
+            let down = Duration::from_millis(10 + pick % 1_000);
+            self.after(down, Event::Restart { node: id });
         }
     }
 
@@ -135,7 +151,8 @@ impl World {
                 }
                 self.after(down, Event::Restart { node });
             }
-            FaultKind::Decay { node, pick } => self.begin_decay(node, pick),
+            FaultKind::Decay { node, pick } => self.begin_decay(node, Aim::Anywhere, pick),
+            FaultKind::Holes { node, pick } => self.begin_decay(node, Aim::Ends, pick),
             FaultKind::Transfer { pick } => {
                 let (to, group) = self.pick_replica(pick);
                 self.ask(Asker::Nobody, to, group, Op::Transfer { to: None });

@@ -150,7 +150,13 @@ impl World {
         self.note_damage();
         for node in self.nodes.values() {
             for running in &node.shards {
-                let gauges = running.shard.report().gauges;
+                let report = running.shard.report();
+                demand(
+                    report.shard.contradicted == 0 || self.may_stop(),
+                    "R2 no leader contradicts what is committed",
+                    || format!("{} says so", node.id),
+                )?;
+                let gauges = report.gauges;
                 let may = self.may_rot(node.id);
                 demand(
                     gauges.frozen == 0 || may,
@@ -273,6 +279,7 @@ impl World {
                 "several appends are on their way to one follower",
                 u64::from(many),
             );
+            reached.add("a hole is given up", partitions.holes_given_up);
             let lost = partitions.elections > partitions.leaderships;
             reached.add("an election is lost", u64::from(lost));
             let log = report.log;

@@ -264,16 +264,20 @@ impl World {
         self.run_until(self.plan.turbulence, |_| false)?;
         self.run_overtime()?;
         self.calm_down();
+        self.come_to_rest()?;
+        self.read_replicas()?;
+        self.judge_history()?;
+        self.await_mending()
+    }
+
+    fn come_to_rest(&mut self) -> Result<(), Violation> {
         let end = self.now + self.plan.patience;
         self.run_until(end, World::is_at_rest)?;
         demand(
             self.is_at_rest() || self.may_stop(),
             "L1 all comes to rest",
             || self.describe_unrest(),
-        )?;
-        self.read_replicas()?;
-        self.judge_history()?;
-        self.await_mending()
+        )
     }
 
     /// Planned faults are over, those by chance go on: a run that has proved little is given time.

@@ -25,6 +25,8 @@ const FINAL_READ_MAX: Duration = Duration::from_secs(60);
 pub(super) struct FinalRead {
     partition: Partition,
     open: Invocation,
+    /// In which life of its node the last question was asked.
+    life: u64,
     next: LogIndex,
     start: i64,
     /// Behind the last record that was read.
@@ -126,12 +128,31 @@ impl World {
                 self.begin_final_read(node, group, &partition);
             }
         }
-        let end = self.now + FINAL_READ_MAX;
-        self.run_until(end, |world| world.finals.values().all(|it| it.is_done))?;
+        loop {
+            let end = self.now + FINAL_READ_MAX;
+            self.run_until(end, |world| {
+                world.finals.values().all(|it| it.is_done) || !world.lost_reads().is_empty()
+            })?;
+            if self.lost_reads().is_empty() {
+                break;
+            }
+            self.come_to_rest()?;
+            for (node, group) in self.lost_reads() {
+                self.ask_final(node, group);
+            }
+        }
         let open = self.finals.iter().find(|(_, it)| !it.is_done);
         demand(open.is_none(), "L1 every replica can be read", || {
             format!("{open:?}")
         })
+    }
+
+    /// The readings whose node has ended with their question, and is back: a write that had begun before it became
+    /// calm may fail at any time.
+    fn lost_reads(&self) -> Vec<(NodeId, GroupId)> {
+        let reads = self.finals.iter();
+        let lost = reads.filter(|((node, _), it)| !it.is_done && it.life != self.nodes[node].life);
+        lost.map(|(replica, _)| *replica).collect()
     }
 
     fn begin_final_read(&mut self, node: NodeId, group: GroupId, partition: &Partition) {
@@ -144,6 +165,7 @@ impl World {
         let read = FinalRead {
             partition: partition.clone(),
             open,
+            life: self.nodes[&node].life,
             next: LogIndex(1),
             start,
             end: start,
@@ -162,7 +184,9 @@ impl World {
     }
 
     fn ask_final(&mut self, node: NodeId, group: GroupId) {
-        let read = &self.finals[&(node, group)];
+        let read = self.finals.get_mut(&(node, group));
+        let read = read.expect("its reading has begun");
+        read.life = self.nodes[&node].life;
         let op = Op::ReadEntries {
             from: read.next,
             max_bytes: match read.is_careful {

@@ -125,7 +125,7 @@ impl Group {
     }
 
     /// Where the entry before `first` ends, if that is known: not in a hole.
-    pub(crate) fn position_before(&self, first: LogIndex) -> Option<Position> {
+    fn position_before(&self, first: LogIndex) -> Option<Position> {
         if first == self.start.first() {
             return Some(self.start);
         }

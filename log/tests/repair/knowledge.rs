@@ -60,7 +60,7 @@ fn a_cut_behind_the_hole_at_any_step_leaves_its_terms_known() {
         node.cut(GROUP, 18);
         repair_later(&mut node, &healthy);
         knows_the_terms(&node, &healthy);
-        assert!(node.store.can_cut(GROUP, LogIndex(12)), "{turns} turns");
+        node.cut(GROUP, 12);
     }
 }
 

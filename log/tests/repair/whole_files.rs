@@ -134,7 +134,6 @@ fn a_log_is_cut_on_both_sides_of_a_file_that_is_gone() {
             assert_eq!(repair(&mut node, &healthy), [], "{context}");
         }
         let to = if is_behind { last + 1 } else { first };
-        assert!(node.store.can_cut(GROUP, LogIndex(to)), "{context}");
         node.cut(GROUP, to);
         node.settle();
         if node.store.first_hole(GROUP).is_none() {

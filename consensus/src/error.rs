@@ -117,9 +117,9 @@ pub enum MessageError {
         /// What is wrong.
         what: &'static str,
     },
-    /// The peer contradicts what is committed here, or leads in this node's own term. One of the
-    /// two has lost data: an alarm, and nothing that a protocol could mend.
-    #[error("{from} contradicts index {index} of {term}, committed here")]
+    /// The peer contradicts what is committed here or what it has itself shown to match, or leads in this node's
+    /// own term. One of the two has lost data: an alarm, and nothing that a protocol could mend.
+    #[error("{from} contradicts index {index} of {term}: one of the two replicas has lost data")]
     Diverged {
         /// The sender.
         from: NodeId,

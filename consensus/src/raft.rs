@@ -88,8 +88,7 @@ impl Raft {
         } = &restored;
         let mut tail = Tail::restore(*before, epochs, *last, config.tail_entries_max)
             .map_err(ConfigError::Restored)?;
-        tail.learn_epochs(epochs, unseen)
-            .map_err(ConfigError::Restored)?;
+        tail.set_unseen(unseen).map_err(ConfigError::Restored)?;
         let health = Health::restore(restored.quarantine, *last).map_err(ConfigError::Restored)?;
         let staged_hard = HardState {
             term: restored.term,

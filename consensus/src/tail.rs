@@ -195,6 +195,16 @@ impl Tail {
         if found.last != self.last {
             return Err("the epoch history does not end with the last entry");
         }
+        self.set_unseen(unseen)?;
+        self.epochs = found.epochs;
+        Ok(())
+    }
+
+    /// Learns of which entries the term is a guess.
+    pub(crate) fn set_unseen(
+        &mut self,
+        unseen: &[RangeInclusive<LogIndex>],
+    ) -> Result<(), &'static str> {
         let mut seen = self.before.index;
         for run in unseen {
             if *run.start() <= seen || run.is_empty() || *run.end() >= self.last.index {
@@ -202,7 +212,6 @@ impl Tail {
             }
             seen = run.end().next();
         }
-        self.epochs = found.epochs;
         self.unseen = unseen.into();
         Ok(())
     }

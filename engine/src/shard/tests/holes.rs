@@ -499,22 +499,29 @@ fn replicas_that_lack_the_same_take_turns_ever_more_slowly() {
     assert!((10..40).contains(&terms), "{terms}");
 }
 
-/// The leader's hole begins with an election, so its entries there are taken for ones of the term before. Of
-/// that term a deposed leader has one in the same place, which was never committed.
-#[test]
-fn a_leader_vouches_for_no_entry_by_a_term_that_it_has_guessed() {
+/// Node 1 is cut off with an entry that only it has. In its place the others have an election, and two entries behind
+/// that. Also gives who leads them.
+fn deposed_with(held_by_one: Op) -> (Cluster, u32) {
     let mut cluster = Cluster::new(3);
     produced(cluster.ask(1, produce("before the hole")));
     cluster.drop_appends(true);
-    cluster.submit(1, produce("held by one"));
+    cluster.submit(1, held_by_one);
     cluster.cut(1);
     cluster.drop_appends(false);
     let leader = cluster.run_until_led_by_other(1);
-    let damaged = 5 - leader;
     for value in [&"in the hole".repeat(100), "behind the hole"] {
         produced(cluster.ask(leader, produce(value)));
     }
     cluster.run(3 * SECOND);
+    (cluster, leader)
+}
+
+/// The leader's hole begins with an election, so its entries there are taken for ones of the term before. Of
+/// that term a deposed leader has one in the same place, which was never committed.
+#[test]
+fn a_leader_vouches_for_no_entry_by_a_term_that_it_has_guessed() {
+    let (mut cluster, leader) = deposed_with(produce("held by one"));
+    let damaged = 5 - leader;
     cluster.drop_supplies(true);
     cluster.restart_without_between(damaged, "before the hole", "behind the hole");
     cluster.run(SECOND);
@@ -533,18 +540,8 @@ fn a_leader_vouches_for_no_entry_by_a_term_that_it_has_guessed() {
 /// before anybody gives what was there.
 #[test]
 fn what_a_peer_has_given_in_vain_is_no_batch_of_this_log() {
-    let mut cluster = Cluster::new(3);
-    produced(cluster.ask(1, produce("before the hole")));
-    cluster.drop_appends(true);
-    cluster.submit(1, produce_as(7, 0));
-    cluster.cut(1);
-    cluster.drop_appends(false);
-    let leader = cluster.run_until_led_by_other(1);
+    let (mut cluster, leader) = deposed_with(produce_as(7, 0));
     let damaged = 5 - leader;
-    for value in [&"in the hole".repeat(100), "behind the hole"] {
-        produced(cluster.ask(leader, produce(value)));
-    }
-    cluster.run(3 * SECOND);
     cluster.cut(leader);
     cluster.drop_appends(true);
     cluster.mend(1);

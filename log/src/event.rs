@@ -92,8 +92,9 @@ pub enum Event {
         group: GroupId,
         /// Which file.
         sequence: Sequence,
-        /// The entries that were filled in and are part of the log, ascending. Only now are they known to
-        /// be what was there: a peer may [supply](crate::Store::supply) those of another log.
+        /// What the start's [`replay`](crate::RecoveredGroup::replay) lacked of the file and is part of the log,
+        /// ascending, perhaps with entries beside it. Only now are they known to be what was there: a peer may
+        /// [supply](crate::Store::supply) those of another log.
         filled: Vec<Replayed>,
         /// Whether the log has no hole any more: then the journal's quarantine ends.
         is_whole: bool,

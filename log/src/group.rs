@@ -480,6 +480,9 @@ impl Group {
 
     /// Holes were filled or cut. One that comes in their place is of entries that were seen.
     fn forget_mended(&mut self) {
+        if self.damage.holes.is_empty() {
+            self.damage.replayed = None;
+        }
         self.damage.unseen = self.unseen();
         self.damage.guessed = self
             .guessed()

@@ -16,6 +16,9 @@ pub(crate) struct KnownDamage {
     pub(crate) unseen: Vec<(LogIndex, LogIndex)>,
     /// Of those the entries whose terms no later footer and no `begin` has told either.
     pub(crate) guessed: Vec<(LogIndex, LogIndex)>,
+    /// The entries that the start would have replayed or marked but for its holes, first and last. Of a gap
+    /// elsewhere a repair keeps no entry in memory: a file may have millions.
+    pub(crate) replayed: Option<(LogIndex, LogIndex)>,
     /// Files of which something is bad, entries or not.
     pub(crate) suspects: BTreeSet<Sequence>,
     /// The file whose repair was given up last: others have their turn first.

@@ -45,7 +45,7 @@ impl Marks {
     }
 
     /// What a hole lacked is there, one behind the other from `before` on.
-    pub(crate) fn fill(&mut self, before: &Position, filled: &[Position]) {
+    pub(crate) fn fill(&mut self, before: &Position, filled: impl Iterator<Item = Position>) {
         let Some(at) = self.run_at(before.before.index) else {
             // What was forgotten is never cut.
             return;
@@ -57,7 +57,7 @@ impl Marks {
         }
         let behind = self.runs.split_off(at + 1);
         let run = self.last_mut();
-        filled.iter().for_each(|position| run.extend(position));
+        filled.for_each(|position| run.extend(&position));
         for next in behind {
             let run = self.last_mut();
             if next.base.before.index <= run.last_index().next() {
@@ -270,19 +270,19 @@ mod tests {
     fn what_fills_a_hole_is_known() {
         let all = [3, 4, 5, 6, 7, 8, 9, 10, 11];
         let mut marks = holed();
-        marks.fill(&position(6), &[position(7), position(8)]);
+        marks.fill(&position(6), (7..=8).map(position));
         assert_eq!(known(&marks), all);
         assert_eq!(marks.runs.len(), 1, "nothing is left of the hole");
         marks.push(&position(12));
-        marks.fill(&position(6), &[position(7), position(8)]);
+        marks.fill(&position(6), (7..=8).map(position));
         assert_eq!(known(&marks).len(), all.len() + 1, "twice is as once");
         let mut marks = holed();
         marks.skip_to(&position(15));
-        marks.fill(&position(12), &[position(13), position(14)]);
+        marks.fill(&position(12), (13..=14).map(position));
         assert_eq!(known(&marks), [3, 4, 5, 6, 8, 9, 10, 11, 12, 13, 14, 15]);
         let mut marks = holed();
         marks.forget_below(LogIndex(9));
-        marks.fill(&position(6), &[position(7), position(8)]);
+        marks.fill(&position(6), (7..=8).map(position));
         assert_eq!(
             known(&marks),
             [9, 10, 11],

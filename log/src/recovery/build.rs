@@ -303,6 +303,15 @@ fn take_holes(group: &mut Group, image: &GroupImage, known: Option<QuarantineRec
     {
         group.note_hole(known.first);
     }
+    if !group.damage.holes.is_empty() {
+        let covered = replayed_behind(group, snapshot_of(group, image).as_ref()).min(group.commit);
+        group.damage.replayed = Some((covered.next(), group.end.before.index));
+    }
+}
+
+/// The last entry that needs no replay.
+fn replayed_behind(group: &Group, snapshot: Option<&Snapshot>) -> LogIndex {
+    snapshot.map_or(group.start.before.index, |snapshot| snapshot.at)
 }
 
 /// The entries of a hole whose terms are not known. A footer tells all through its last entry, which are the ones
@@ -352,9 +361,7 @@ pub(crate) fn describe<S: Storage>(
     image: &mut GroupImage,
 ) -> Result<RecoveredGroup, OpenError> {
     let snapshot = snapshot_of(group, image);
-    let at = snapshot
-        .as_ref()
-        .map_or(group.start.before.index, |snapshot| snapshot.at);
+    let at = replayed_behind(group, snapshot.as_ref());
     let torn = torn_tail(image);
     Ok(RecoveredGroup {
         group: group.id,

@@ -49,8 +49,9 @@ pub(crate) struct Filler {
     bytes: Vec<u8>,
     /// The terms that begin in the gap, as far as it is filled.
     epochs: Vec<Epoch>,
-    /// The entries that came.
+    /// The entries that came, through `keeps`.
     filled: Vec<Replayed>,
+    keeps: LogIndex,
     /// Where some of them lie.
     points: Points,
     /// Where some entries of the gap began before, ascending: the file's index says so, or their headers
@@ -59,18 +60,21 @@ pub(crate) struct Filler {
 }
 
 impl Filler {
-    /// For a gap in a file of `size` bytes, whose index says of the entries `indexed` where they begin.
+    /// For a gap in a file of `size` bytes, whose index says of the entries `indexed` where they begin. If the gap
+    /// reaches into `replayed`, first and last, its entries are kept as far as that goes.
     pub(crate) fn new(
         group: GroupId,
         salt: u64,
         size: u64,
         gap: Gap,
         indexed: &[(LogIndex, u64)],
+        replayed: Option<(LogIndex, LogIndex)>,
     ) -> Filler {
         let mut known: Vec<(LogIndex, u64)> = indexed.to_vec();
         known.extend(gap.headers.iter().map(|(at, header)| (header.index, *at)));
         known.retain(|(index, _)| (gap.first()..=gap.last).contains(index));
         known.sort_unstable();
+        let replayed = replayed.filter(|&(first, _)| first <= gap.last);
         Filler {
             known,
             group,
@@ -81,6 +85,7 @@ impl Filler {
             bytes: Vec::new(),
             epochs: Vec::new(),
             filled: Vec::new(),
+            keeps: replayed.map_or(LogIndex::ZERO, |(_, last)| last),
             points: Points::new(size),
             gap,
         }
@@ -106,9 +111,9 @@ impl Filler {
         &self.epochs
     }
 
-    /// The entries that filled it.
-    pub(crate) fn filled(&self) -> &[Replayed] {
-        &self.filled
+    /// The entries that filled it, as far as they were kept.
+    pub(crate) fn take_filled(&mut self) -> Vec<Replayed> {
+        std::mem::take(&mut self.filled)
     }
 
     /// Where they lie.
@@ -149,8 +154,10 @@ impl Filler {
         self.points.push(&header, self.position, timestamp);
         self.position = end;
         self.at = position_after(&header);
-        self.filled
-            .push(Replayed::new(&header, entry.kind, &entry.body));
+        if index <= self.keeps {
+            let replayed = Replayed::new(&header, entry.kind, &entry.body);
+            self.filled.push(replayed);
+        }
         if self.missing().is_some() {
             return Ok(());
         }

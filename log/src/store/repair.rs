@@ -428,8 +428,9 @@ impl<S: Storage> Store<S> {
 }
 
 /// Place, terms, chains and times of the entries that a copy has brought back, but for those that were cut while it was
-/// renamed. The repair that follows such a cut finds the file whole, and learns nothing. Gives those entries.
-fn learn_what_was_filled(state: &mut Group, job: &RepairJob) -> Vec<Replayed> {
+/// renamed. The repair that follows such a cut finds the file whole, and learns nothing. Gives those entries
+/// that the start could not replay.
+fn learn_what_was_filled(state: &mut Group, job: &mut RepairJob) -> Vec<Replayed> {
     let (_, covered) = job.covers();
     let holes = state
         .damage
@@ -446,14 +447,17 @@ fn learn_what_was_filled(state: &mut Group, job: &RepairJob) -> Vec<Replayed> {
         job.points().for_each(|it| segment.points.mend(it));
         segment.points.cut(kept.next());
     }
-    let mut all = Vec::new();
-    for (before, filled) in job.filled().filter(|(it, _)| it.before.index <= kept) {
-        let filled = &filled[..filled.partition_point(|it| it.id.index <= kept)];
-        if !job.is_sealed() {
-            let places: Vec<Position> = filled.iter().map(Replayed::position).collect();
-            state.marks.fill(before, &places);
+    let (mut all, is_sealed) = (Vec::new(), job.is_sealed());
+    for (before, mut filled) in job.take_filled() {
+        filled.retain(|it| it.id.index <= kept);
+        if !is_sealed && !filled.is_empty() {
+            let places = filled.iter().map(Replayed::position);
+            state.marks.fill(&before, places);
         }
-        all.extend_from_slice(filled);
+        match all.is_empty() {
+            true => all = filled,
+            false => all.append(&mut filled),
+        }
     }
     let mut epochs = job.epochs();
     epochs.retain(|it| it.first_index <= kept);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Rot, holes, one_file, place_of, repair, rot, take_wanted};
+use super::{Rot, holes, one_file, place_of, repair, rot, sealed_files, take_wanted};
 use crate::common::{GROUP, Node, open_disk};
 use highwater_log::storage::MemoryDisk;
-use highwater_log::{LogIndex, ReadError};
+use highwater_log::{Event, LogIndex, ReadError};
 use highwater_record::Offset;
 
 /// An attempt that a cut has met is given up, and the next one comes after a pause.
@@ -33,6 +33,44 @@ fn ending_with_a_cut() -> MemoryDisk {
     node.cut(GROUP, 25);
     node.idle();
     disk
+}
+
+/// The entries that a repair tells the log's owner of.
+fn told_by_repair(node: &mut Node, healthy: &MemoryDisk) -> Vec<u64> {
+    repair_later(node, healthy);
+    let told = node.events.iter().flat_map(|event| match event {
+        Event::Repaired { filled, .. } => &filled[..],
+        _ => &[],
+    });
+    told.map(|entry| entry.id.index.0).collect()
+}
+
+#[test]
+fn a_repair_tells_what_the_start_could_not_replay() {
+    let healthy = one_file();
+    let disk = healthy.fork();
+    rot(&disk, 7, Rot::Body);
+    rot(&disk, 12, Rot::Header);
+    assert_eq!(told_by_repair(&mut open_disk(&disk).0, &healthy), [7, 12]);
+}
+
+/// A file may have millions of entries.
+#[test]
+fn a_repair_keeps_nothing_of_what_a_later_footer_covers() {
+    let healthy = sealed_files();
+    let disk = healthy.fork();
+    disk.remove(&place_of(&disk, 15).0).unwrap();
+    assert_eq!(told_by_repair(&mut open_disk(&disk).0, &healthy), [0; 0]);
+}
+
+#[test]
+fn a_repair_keeps_nothing_of_what_the_start_has_replayed() {
+    let healthy = one_file();
+    let disk = healthy.fork();
+    let (mut node, _) = open_disk(&disk);
+    rot(&disk, 7, Rot::Body);
+    assert!(node.read(GROUP, 7, 1).is_err());
+    assert_eq!(told_by_repair(&mut node, &healthy), [0; 0]);
 }
 
 #[test]

@@ -113,10 +113,10 @@ impl Copying {
             .collect()
     }
 
-    /// The place before each gap, and the entries that filled it.
-    pub(super) fn filled(&self) -> impl Iterator<Item = (&Position, &[Replayed])> {
-        let fillers = self.fillers.iter();
-        fillers.map(|filler| (&filler.gap().before, filler.filled()))
+    /// The place before each gap, and the entries that filled it, as far as they were kept.
+    pub(super) fn take_filled(&mut self) -> impl Iterator<Item = (Position, Vec<Replayed>)> {
+        let fillers = self.fillers.iter_mut();
+        fillers.map(|filler| (filler.gap().before, filler.take_filled()))
     }
 
     /// Where what filled each gap lies.

@@ -124,6 +124,8 @@ struct Facts {
     indexed: Vec<(LogIndex, u64)>,
     /// See [`Group::unseen`].
     unseen: Vec<(LogIndex, LogIndex)>,
+    /// See [`KnownDamage::replayed`](crate::group::damage::KnownDamage::replayed).
+    replayed: Option<(LogIndex, LogIndex)>,
     distrusts_rest: bool,
 }
 
@@ -166,6 +168,7 @@ impl RepairJob {
                     .then_some((segment.end, segment.written_end)),
                 recycled: segment.recycled,
                 unseen: group.unseen(),
+                replayed: group.damage.replayed,
                 distrusts_rest: group.damage.distrusts_rest,
                 indexed: segment
                     .points
@@ -221,6 +224,7 @@ impl RepairJob {
                 len: identity.size,
                 indexed: Vec::new(),
                 unseen: Vec::new(),
+                replayed: group.damage.replayed,
                 distrusts_rest: false,
                 start: before,
                 end: behind,
@@ -341,9 +345,9 @@ impl RepairJob {
         self.copying.as_ref().map_or(0, Copying::written_end)
     }
 
-    /// The place before each gap, and the entries that filled it.
-    pub(super) fn filled(&self) -> impl Iterator<Item = (&Position, &[Replayed])> {
-        self.copying.iter().flat_map(Copying::filled)
+    /// The place before each gap, and the entries that filled it, as far as they were kept.
+    pub(super) fn take_filled(&mut self) -> impl Iterator<Item = (Position, Vec<Replayed>)> {
+        self.copying.iter_mut().flat_map(Copying::take_filled)
     }
 
     /// Whether the copy has a footer: then its entries are committed, and never cut.
@@ -747,8 +751,9 @@ impl RepairJob {
             self.gaps = vec![first.widened(facts.end, to)];
         }
         let gaps = std::mem::take(&mut self.gaps).into_iter();
+        let (salt, indexed, replayed) = (facts.salt, &facts.indexed, facts.replayed);
         let fillers =
-            gaps.map(|gap| Filler::new(self.group, facts.salt, self.len, gap, &facts.indexed));
+            gaps.map(|gap| Filler::new(self.group, salt, self.len, gap, indexed, replayed));
         self.copying = Some(Copying::new(
             &identity,
             std::mem::take(&mut self.front),

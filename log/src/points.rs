@@ -119,21 +119,6 @@ impl Points {
         })
     }
 
-    /// Takes in the times of entries that have filled a hole: without them the file would seem older than it is.
-    pub(crate) fn mend(&mut self, filled: &Points) {
-        let Some(first) = filled.points.first() else {
-            return;
-        };
-        self.largest_timestamp = self.largest_timestamp.max(filled.largest_timestamp);
-        self.largest_of_batches = self.largest_of_batches.max(filled.largest_of_batches);
-        self.largest_append_time = self.largest_append_time.max(filled.largest_append_time);
-        let both = self.largest.into_iter().chain(filled.largest);
-        self.largest = both.max_by_key(|it| (it.timestamp, std::cmp::Reverse(it.index)));
-        for point in self.points.iter_mut().filter(|it| it.index >= first.index) {
-            point.timestamp = point.timestamp.max(filled.largest_of_batches);
-        }
-    }
-
     /// Forgets entries from `index` on. The largest timestamps stay: they may say too much,
     /// never too little.
     pub(crate) fn cut(&mut self, index: LogIndex) {
@@ -163,11 +148,6 @@ impl Points {
             };
             self.points.insert(at, point);
         }
-    }
-
-    /// A repair keeps the frames of points in their places, but may move others.
-    pub(crate) fn forget_other_positions(&mut self) {
-        self.largest_position = None;
     }
 
     /// The largest timestamp, in milliseconds; -1 if there is no entry.

@@ -4,10 +4,12 @@
 use highwater_record::{crc32c, crc32c_combine};
 use twox_hash::XxHash3_64;
 
+use crate::entry::REPLAYED_BYTES;
 use crate::format::footer::{RANGE_ENTRIES, RangeHash};
 use crate::format::frame::{FrameHeader, HEADER_LEN, header_with_salt};
 use crate::ids::{GroupId, LogIndex};
-use crate::scan::all_zero;
+use crate::points::Points;
+use crate::scan::{all_zero, timestamp_of};
 
 /// Sums over a file's visible entries.
 #[derive(Debug)]
@@ -24,6 +26,9 @@ pub(crate) struct RangeSums {
     frame_at: u64,
     state: State,
     header: Vec<u8>,
+    /// The front of the present body, which has its timestamp.
+    front: Vec<u8>,
+    points: Option<Points>,
     ranges: Vec<RangeHash>,
     data_end: u64,
 }
@@ -84,9 +89,22 @@ impl RangeSums {
             frame_at: first_frame,
             state: State::Skip(first_frame),
             header: Vec::with_capacity(HEADER_LEN),
+            front: Vec::with_capacity(REPLAYED_BYTES),
+            points: None,
             ranges: Vec::new(),
             data_end: first_frame,
         }
+    }
+
+    /// The same, which also makes the index of the file. That has `size` bytes.
+    pub(crate) fn with_points(mut self, size: u64) -> RangeSums {
+        self.points = Some(Points::new(size));
+        self
+    }
+
+    /// The index of the entries that were seen, if one is made.
+    pub(crate) const fn points(&self) -> Option<&Points> {
+        self.points.as_ref()
     }
 
     /// Takes the file's next bytes.
@@ -134,6 +152,8 @@ impl RangeSums {
             State::Body(body) => {
                 let used = body.left.min(bytes.len());
                 body.feed(&bytes[..used]);
+                let room = REPLAYED_BYTES - self.front.len();
+                self.front.extend_from_slice(&bytes[..used.min(room)]);
                 if body.left == 0 {
                     self.end_body()?;
                 }
@@ -206,6 +226,11 @@ impl RangeSums {
             return Err(bad);
         }
         let header = body.header;
+        if let (Some(points), Some(kind)) = (&mut self.points, header.kind.entry()) {
+            let timestamp = timestamp_of(kind, &self.front, header.append_time);
+            points.push(&header, self.frame_at, timestamp);
+        }
+        self.front.clear();
         let frame_len = u64::try_from(header.frame_len()).expect("at most 80 MiB");
         self.frame_at += frame_len;
         if header.kind.entry().is_some() {

@@ -99,7 +99,7 @@ fn holes_where_logs_differ_are_given_up_and_nothing_is_lost() {
     let given_up: u64 = reached.map(|it| it.count("a hole is given up")).sum();
     assert!(given_up > 0);
     // These have shown bugs.
-    for seed in [1_519, 1_870, 2_387, 2_492, 300_060] {
+    for seed in [1_519, 1_870, 2_387, 2_492, 300_060, 501_591] {
         check(&plan_of(seed));
     }
 }

@@ -172,7 +172,6 @@ impl Segment {
     pub(crate) fn take_copy(&mut self, written_end: u64, len: u64) -> Option<FileId> {
         self.unmap();
         self.sums = None;
-        self.points.forget_other_positions();
         self.was_written = false;
         if self.state != SegmentState::Sealed {
             self.written_end = self.written_end.max(written_end);

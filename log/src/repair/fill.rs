@@ -6,8 +6,7 @@ use super::{Behind, Gap};
 use crate::entry::{Entry, Epoch, Position, Replayed};
 use crate::format::frame::{FrameHeader, FrameKind, LAG_NONE, frame_len};
 use crate::ids::{EntryId, GroupId, LogIndex};
-use crate::points::Points;
-use crate::scan::{continues, position_after, timestamp_of};
+use crate::scan::{continues, position_after};
 
 /// Why what came is not what is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -52,20 +51,17 @@ pub(crate) struct Filler {
     /// The entries that came, through `keeps`.
     filled: Vec<Replayed>,
     keeps: LogIndex,
-    /// Where some of them lie.
-    points: Points,
     /// Where some entries of the gap began before, ascending: the file's index says so, or their headers
     /// do, which hold still.
     known: Vec<(LogIndex, u64)>,
 }
 
 impl Filler {
-    /// For a gap in a file of `size` bytes, whose index says of the entries `indexed` where they begin. If the gap
+    /// For a gap in a file whose index says of the entries `indexed` where they begin. If the gap
     /// reaches into `replayed`, first and last, its entries are kept as far as that goes.
     pub(crate) fn new(
         group: GroupId,
         salt: u64,
-        size: u64,
         gap: Gap,
         indexed: &[(LogIndex, u64)],
         replayed: Option<(LogIndex, LogIndex)>,
@@ -86,7 +82,6 @@ impl Filler {
             epochs: Vec::new(),
             filled: Vec::new(),
             keeps: replayed.map_or(LogIndex::ZERO, |(_, last)| last),
-            points: Points::new(size),
             gap,
         }
     }
@@ -114,11 +109,6 @@ impl Filler {
     /// The entries that filled it, as far as they were kept.
     pub(crate) fn take_filled(&mut self) -> Vec<Replayed> {
         std::mem::take(&mut self.filled)
-    }
-
-    /// Where they lie.
-    pub(crate) const fn points(&self) -> &Points {
-        &self.points
     }
 
     fn note_term(&mut self, id: EntryId, offset: Offset) {
@@ -150,8 +140,6 @@ impl Filler {
         self.bytes.resize(body_at, 0);
         self.bytes.extend_from_slice(&entry.body);
         self.bytes.resize(frame_end, 0);
-        let timestamp = timestamp_of(entry.kind, &entry.body, entry.append_time);
-        self.points.push(&header, self.position, timestamp);
         self.position = end;
         self.at = position_after(&header);
         if index <= self.keeps {

@@ -443,8 +443,8 @@ fn learn_what_was_filled(state: &mut Group, job: &mut RepairJob) -> Vec<Replayed
     if kept >= covered {
         segment.reach(job.end());
     }
-    if !job.is_gone {
-        job.points().for_each(|it| segment.points.mend(it));
+    if let Some(points) = job.points() {
+        segment.points.clone_from(points);
         segment.points.cut(kept.next());
     }
     let (mut all, is_sealed) = (Vec::new(), job.is_sealed());

@@ -100,13 +100,13 @@ fn f15_blocks_that_lie_where_others_should_are_found_and_mended() {
         let counters = *node.store.counters();
         assert_eq!(counters.repaired_files, 1, "{context}: {counters:?}");
         assert_eq!(node.store.quarantined(), 0, "{context}");
+        finds_each_entry(&mut node, &context);
         drop(node);
         is_whole(&disk, &healthy, &context);
     }
     assert!(mended > 100, "{mended} files were mended");
 }
 
-/// Whether a start finds the log's end in doubt.
 /// Seeds 95000493 of the simulator's profile `disk`, and 2492 of `holes`.
 /// A copy of what a hole lacks, or ends with, lies elsewhere in the
 /// file; and then that is damaged too.
@@ -131,12 +131,24 @@ fn f15_so_are_they_beside_another_hole() {
                 repair(&mut node, &healthy);
                 node.now += Duration::from_millis(50);
             }
+            finds_each_entry(&mut node, &context);
             drop(node);
             is_whole(&disk, &healthy, &context);
         }
     }
 }
 
+/// Seed 501591 of the profile `holes`: by the file's index, and not by where the read before has ended.
+fn finds_each_entry(node: &mut Node, context: &str) {
+    let alarms = node.alarms().len();
+    for index in (1..=node.last(GROUP).index.0).rev() {
+        let found = node.read(GROUP, index, 1).map(|it| it[0].id.index.0);
+        assert_eq!(found, Ok(index), "{context}");
+    }
+    assert_eq!(node.alarms().len(), alarms, "{context}");
+}
+
+/// Whether a start finds the log's end in doubt.
 fn reaches_end(disk: &MemoryDisk) -> bool {
     let (_, recovered) = open_disk(disk);
     let quarantine = recovered.group(GROUP).quarantine.as_ref();

@@ -38,7 +38,7 @@ pub(super) struct Copying {
     kept_end: u64,
     fillers: Vec<Filler>,
     blocks: Vec<u32>,
-    /// Verifies each frame of the copy once more.
+    /// Verifies each frame of the copy once more, and notes where it lies.
     sums: RangeSums,
 }
 
@@ -78,7 +78,8 @@ impl Copying {
                 void.1,
                 start.first(),
                 last.before.index,
-            ),
+            )
+            .with_points(end),
         }
     }
 
@@ -119,9 +120,9 @@ impl Copying {
         fillers.map(|filler| (filler.gap().before, filler.take_filled()))
     }
 
-    /// Where what filled each gap lies.
-    pub(super) fn points(&self) -> impl Iterator<Item = &Points> {
-        self.fillers.iter().map(Filler::points)
+    /// Where the entries lie that are copied.
+    pub(super) fn points(&self) -> &Points {
+        self.sums.points().expect("they were asked for")
     }
 
     /// Whether more was supplied than the copy has room for; then, how long it is at least.

@@ -255,10 +255,8 @@ impl RepairJob {
         job
     }
 
-    /// The file that was made, as the group has it from now on.
+    /// The file that was made, as the group has it from now on, but for its [index](Self::points).
     pub(super) fn made(&self) -> Segment {
-        let copying = self.copying.as_ref();
-        let points = copying.and_then(|it| it.points().next());
         Segment {
             group: self.group,
             sequence: self.sequence,
@@ -270,7 +268,7 @@ impl RepairJob {
             reason: Reason::Cut,
             start: self.segment.start,
             end: self.segment.end,
-            points: points.cloned().unwrap_or_else(|| Points::new(self.len)),
+            points: Points::new(self.len),
             written_end: self.written_end(),
             state: SegmentState::Closed,
             protected: false,
@@ -355,10 +353,11 @@ impl RepairJob {
         self.footer.is_some()
     }
 
-    /// Where what filled each gap lies, unless a footer has said so all along.
-    pub(super) fn points(&self) -> impl Iterator<Item = &Points> {
-        let copying = self.copying.iter().filter(|_| self.footer.is_none());
-        copying.flat_map(Copying::points)
+    /// The copy's index, unless a footer has had it all along. That of a start may name a frame that a disk had put in
+    /// the wrong place (F15).
+    pub(super) fn points(&self) -> Option<&Points> {
+        let copying = self.copying.as_ref().filter(|_| self.footer.is_none());
+        copying.map(Copying::points)
     }
 
     /// The terms that begin in what was filled in.
@@ -751,9 +750,8 @@ impl RepairJob {
             self.gaps = vec![first.widened(facts.end, to)];
         }
         let gaps = std::mem::take(&mut self.gaps).into_iter();
-        let (salt, indexed, replayed) = (facts.salt, &facts.indexed, facts.replayed);
-        let fillers =
-            gaps.map(|gap| Filler::new(self.group, salt, self.len, gap, indexed, replayed));
+        let fillers = gaps
+            .map(|gap| Filler::new(self.group, facts.salt, gap, &facts.indexed, facts.replayed));
         self.copying = Some(Copying::new(
             &identity,
             std::mem::take(&mut self.front),

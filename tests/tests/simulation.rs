@@ -102,6 +102,7 @@ fn holes_where_logs_differ_are_given_up_and_nothing_is_lost() {
     for seed in [1_519, 1_870, 2_387, 2_492, 300_060, 501_591] {
         check(&plan_of(seed));
     }
+    check(&Plan::new(600_496, 9, Profile::Holes));
 }
 
 /// With the loads of today. A seed may stop showing its bug when loads or faults are drawn anew.

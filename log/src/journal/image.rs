@@ -144,19 +144,23 @@ impl Reader<'_> {
         for unit in &mut self.image.bad_copies {
             unit.last = unit.offset == offset_of(last_at);
         }
-        self.search_behind(at, start + self.half, generation)
+        let next = previous.map_or(0, |unit| unit.header.number + 1);
+        self.search_behind(at, start + self.half, generation, next)
     }
 
-    /// Looks for units of the same generation behind one that is bad in both copies.
+    /// Looks for units of the same generation behind the one with the number `next`, which is bad in both copies. An
+    /// earlier one says nothing of that: a disk has written it in the wrong place (F15).
     fn search_behind(
         &mut self,
         from: usize,
         to: usize,
         generation: u64,
+        next: u64,
     ) -> Result<(), FormatFault> {
         for at in (from..to).step_by(self.copies.align) {
-            let same = |unit: &Unit| unit.header.generation == generation;
-            for unit in self.both(at, same)?.into_iter().flatten() {
+            let is_later =
+                |unit: &Unit| unit.header.generation == generation && unit.header.number >= next;
+            for unit in self.both(at, is_later)?.into_iter().flatten() {
                 self.image.lost = true;
                 self.image.lost_at.get_or_insert(offset_of(from));
                 self.apply(&unit);
@@ -411,6 +415,20 @@ mod tests {
                     last: number == 2,
                 };
                 assert_eq!(image.bad_copies, [bad]);
+            }
+        }
+    }
+
+    /// Seed 600496 of the simulator's profile `holes`, on nine nodes.
+    #[test]
+    fn f15_a_unit_in_the_wrong_place_of_one_copy_costs_nothing() {
+        for number in 0..3 {
+            for block in 0..2 * HALF / ALIGN {
+                let mut journal = three_units();
+                let at = journal.at(number);
+                journal.copies[0].copy_within(at..at + ALIGN, block * ALIGN);
+                assert!(!journal.read().lost, "unit {number} at block {block}");
+                assert_eq!(journal.sequence(1), Some(3));
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_log::storage::StorageError;
-use highwater_log::{Alarm, ClusterId, Incarnation, OpenError};
+use highwater_log::{Alarm, ClusterId, Damage, Incarnation, OpenError};
 use highwater_record::{Budget, BufferPool};
 
 use super::super::network::Pair;
@@ -93,13 +93,14 @@ impl World {
         Ok(())
     }
 
-    /// What a node finds damaged must have been damaged.
+    /// What a node finds damaged must have been damaged; and one copy of the journal is enough.
     fn judge_alarms(&mut self, id: NodeId, alarms: &[Alarm]) -> Result<(), Violation> {
         if !alarms.is_empty() {
             self.damaged.insert(id);
         }
+        let has_lost = alarms.iter().any(|it| it.damage == Damage::JournalLost);
         demand(
-            alarms.is_empty() || self.may_rot(id),
+            (alarms.is_empty() || self.may_rot(id)) && (!has_lost || self.may_stop()),
             "D4 what was written can be read again",
             || format!("{id}: {alarms:?}"),
         )

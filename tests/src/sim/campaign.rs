@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use highwater_engine::testing::history::Event;
 use highwater_engine::testing::{Outcome, Plan, REACHABLE, Report};
 
 use super::args::Wanted;
@@ -63,6 +64,14 @@ pub fn run(wanted: &Wanted, out: &mut dyn Write) -> anyhow::Result<bool> {
     Ok(is_clean)
 }
 
+fn keep_history(wanted: &Wanted, events: &[Event]) -> anyhow::Result<()> {
+    let Some(path) = &wanted.history else {
+        return Ok(());
+    };
+    let text: String = events.iter().map(|it| write_event(it) + "\n").collect();
+    std::fs::write(path, text).with_context(|| path.display().to_string())
+}
+
 impl Campaign {
     fn take(&mut self, wanted: &Wanted, seed: u64, out: &mut dyn Write) -> anyhow::Result<()> {
         let plan = wanted.plan(seed);
@@ -80,7 +89,7 @@ impl Campaign {
                     writeln!(out, "  needs {fault}")?;
                 }
                 writeln!(out, "  again: {}", failure.again)?;
-                Ok(())
+                keep_history(wanted, &failure.history)
             }
         }
     }
@@ -94,11 +103,7 @@ impl Campaign {
     ) -> anyhow::Result<()> {
         let report = outcome.result.as_ref().expect("it has passed");
         write!(out, "{}", outcome.trace)?;
-        if let Some(path) = &wanted.history {
-            let lines = outcome.history.events.iter().map(write_event);
-            let text: String = lines.map(|line| line + "\n").collect();
-            std::fs::write(path, text).with_context(|| path.display().to_string())?;
-        }
+        keep_history(wanted, &outcome.history.events)?;
         if wanted.hash {
             writeln!(out, "{:016x}", report.trace_hash)?;
         } else if wanted.record && seed.is_multiple_of(RECHECK_EVERY) {

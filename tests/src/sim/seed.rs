@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use highwater_engine::testing::history::Event;
 use highwater_engine::testing::{Outcome, Plan, Report, World, shrink};
 
 /// How often a failing plan is run again to make it smaller.
@@ -48,6 +49,8 @@ pub struct Failure {
     pub again: String,
     /// What is left of the faults, one a line.
     pub faults: Vec<String>,
+    /// What clients asked and were told, with all faults; nothing after a panic.
+    pub history: Vec<Event>,
 }
 
 /// Runs a plan; a panic in it is a failure like any other.
@@ -80,16 +83,16 @@ fn verdict(plan: &Plan) -> Result<Report, String> {
 ///
 /// [`Failure`], after it was made small.
 pub fn run_seed(plan: &Plan, trace: bool) -> Result<Outcome, Box<Failure>> {
-    let why = match outcome(plan, trace) {
+    let (why, history) = match outcome(plan, trace) {
         Ok(outcome) => match &outcome.result {
             Ok(_) => return Ok(outcome),
             Err(violation) => {
                 // The failure is told all the same if nobody reads this to its end.
                 let _ = write!(std::io::stdout(), "{}", outcome.trace);
-                violation.to_string()
+                (violation.to_string(), outcome.history.events)
             }
         },
-        Err(why) => why,
+        Err(why) => (why, Vec::new()),
     };
     // Any other failure of the same plan is as good: there is one to be found.
     let small = match trace {
@@ -99,6 +102,7 @@ pub fn run_seed(plan: &Plan, trace: bool) -> Result<Outcome, Box<Failure>> {
     let faults = small.faults.iter();
     Err(Box::new(Failure {
         why,
+        history,
         again: again(plan, &small),
         faults: faults
             .map(|it| format!("{:?} {:?}", it.at, it.kind))

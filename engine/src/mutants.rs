@@ -61,6 +61,8 @@ pub enum Mutant {
     MessagesLeftBehind,
     /// A command that needs no record is answered by the state that is here, however old.
     AnswerWithoutReadPoint,
+    /// Of the moves of the log start that are committed together, the last counts.
+    LastLogStartCounts,
 }
 
 #[cfg(any(test, feature = "mutants"))]

@@ -204,7 +204,7 @@ struct End {
 /// What a commit has brought.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Advance {
-    /// The last log start among the entries that are committed now.
+    /// The greatest log start among the entries that are committed now.
     pub(crate) log_start: Option<Offset>,
 }
 
@@ -320,7 +320,10 @@ impl Positions {
         let mut advance = Advance::default();
         while let Some(end) = self.ends.front().filter(|end| end.index <= index) {
             self.high_watermark = end.end_offset;
-            advance.log_start = end.log_start.or(advance.log_start);
+            advance.log_start = match mutant!(LastLogStartCounts) {
+                true => end.log_start.or(advance.log_start),
+                false => end.log_start.max(advance.log_start),
+            };
             self.ends.pop_front();
         }
         self.ends.if_present().map(shrink_if_sparse);

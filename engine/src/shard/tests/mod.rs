@@ -413,6 +413,21 @@ fn deleted_records_are_out_of_range_on_every_replica() {
 }
 
 #[test]
+fn of_two_deletions_that_commit_together_the_greater_counts() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    for value in ["a", "b", "c"] {
+        cluster.ask(1, produce(value));
+    }
+    let befores = [2, 1].map(|it| Some(Offset(it)));
+    cluster.submit_together(1, befores.map(|before| Op::DeleteRecords { before }));
+    cluster.run(SECOND);
+    for number in 1..=3 {
+        assert_eq!(cluster.status(number).log_start_offset, Offset(2));
+    }
+}
+
+#[test]
 fn leadership_is_handed_over_on_request() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);

@@ -356,6 +356,11 @@ impl Partition {
                 index,
                 high_watermark,
             }),
+            ReadPoint::Earliest => Ok(Outcome::Listed {
+                offset: Some(self.log_start_offset),
+                timestamp: -1,
+                leader_epoch: None,
+            }),
             ReadPoint::Latest => Ok(Outcome::Listed {
                 offset: Some(high_watermark),
                 timestamp: -1,

@@ -224,14 +224,8 @@ impl Partition {
             return env.effects.done.push((origin, Err(error)));
         }
         match spec {
-            OffsetSpec::Earliest => {
-                let outcome = Outcome::Listed {
-                    offset: Some(self.log_start_offset),
-                    timestamp: -1,
-                    leader_epoch: None,
-                };
-                env.effects.done.push((origin, Ok(outcome)));
-            }
+            // A deposed leader would send back a consumer that its successor has found out of range.
+            OffsetSpec::Earliest => self.read_point(env, origin, ReadPoint::Earliest),
             OffsetSpec::Latest => self.read_point(env, origin, ReadPoint::Latest),
             OffsetSpec::Timestamp(timestamp) => self.lookup_timestamp(env, origin, timestamp),
             OffsetSpec::MaxTimestamp => {

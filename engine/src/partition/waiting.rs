@@ -50,6 +50,8 @@ impl Proposal {
 pub(super) enum ReadPoint {
     /// [`Op::Barrier`].
     Barrier,
+    /// [`Op::ListOffset`] of the earliest.
+    Earliest,
     /// [`Op::ListOffset`] of the latest.
     Latest,
     /// An [`Op::Fetch`] from beyond the log's end.

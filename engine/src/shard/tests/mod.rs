@@ -191,6 +191,17 @@ fn s7_a_leader_that_is_cut_off_tells_no_latest_offset_and_gives_no_barrier() {
     }
 }
 
+/// Its successor may have deleted records, and told a consumer that it is out of range.
+#[test]
+fn a_leader_that_is_cut_off_does_not_say_where_the_log_starts() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.ask(1, produce("a"));
+    cluster.cut(1);
+    let answer = cluster.ask(1, list(OffsetSpec::Earliest));
+    assert!(!matches!(answer, Some(Ok(_))), "{answer:?}");
+}
+
 #[test]
 fn only_who_still_leads_says_that_there_is_no_later_epoch() {
     let mut cluster = Cluster::new(3);

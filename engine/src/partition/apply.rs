@@ -367,12 +367,7 @@ impl Partition {
                 leader_epoch: Some(positions::epoch(self.raft.term())),
             }),
             ReadPoint::Beyond(offset) => self.fetched_beyond(offset),
-            // It was one of a topic that had this name before. Told an end, a consumer would go on
-            // there, and miss what lies before it.
-            ReadPoint::LaterEpoch => Ok(Outcome::EpochEnd {
-                epoch: None,
-                end_offset: None,
-            }),
+            ReadPoint::EpochEnd(epoch) => self.epoch_end(env, epoch),
             ReadPoint::Refused(error) => Err(OpError::Producer(error)),
         };
         env.effects.done.push((origin, result));

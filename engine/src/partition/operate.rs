@@ -251,16 +251,25 @@ impl Partition {
         if let Err(error) = self.check_epoch(current) {
             return env.effects.done.push((origin, Err(error)));
         }
-        // Even a deposed leader has all that was committed of its own epoch and those before. But
-        // its end would be a truncation to a consumer that has read a later one from its successor.
-        if epoch > positions::epoch(self.raft.term()) {
-            return self.read_point(env, origin, ReadPoint::LaterEpoch);
+        // Even a deposed leader has all that will be committed of its own epoch; and of those before, once it
+        // has committed in its own (Raft, figure 8). Any other end may be a truncation to a consumer that has
+        // read on from its successor.
+        if epoch > positions::epoch(self.raft.term()) || !self.raft.leads_with_commit() {
+            return self.read_point(env, origin, ReadPoint::EpochEnd(epoch));
         }
         let end = self.epoch_end(env, epoch);
         env.effects.done.push((origin, end));
     }
 
-    fn epoch_end<S: Storage>(&self, env: &Env<'_, S>, epoch: LeaderEpoch) -> OpResult {
+    pub(super) fn epoch_end<S: Storage>(&self, env: &Env<'_, S>, epoch: LeaderEpoch) -> OpResult {
+        // It was one of a topic that had this name before. Told an end, a consumer would go on
+        // there, and miss what lies before it.
+        if epoch > positions::epoch(self.raft.term()) {
+            return Ok(Outcome::EpochEnd {
+                epoch: None,
+                end_offset: None,
+            });
+        }
         let term = highwater_log::Term(epoch.get());
         let end = env.store.epoch_end(self.group, term);
         let end = end.map_err(|error| self.read_failed(error))?;

@@ -56,8 +56,8 @@ pub(super) enum ReadPoint {
     Latest,
     /// An [`Op::Fetch`] from beyond the log's end.
     Beyond(Offset),
-    /// An [`Op::EpochEnd`] of a later epoch than the leader's own.
-    LaterEpoch,
+    /// An [`Op::EpochEnd`] that a deposed leader might answer wrongly.
+    EpochEnd(LeaderEpoch),
     /// A batch that does not follow its producer's last one here.
     Refused(ProducerError),
 }

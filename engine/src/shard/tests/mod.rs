@@ -234,6 +234,33 @@ fn only_who_still_leads_says_that_there_is_no_later_epoch() {
     );
 }
 
+/// Seed 710475 of the simulator, and figure 8 of the Raft paper: its successor may commit more of that epoch.
+#[test]
+fn a_new_leader_says_where_an_earlier_epoch_ends_once_it_has_committed_in_its_own() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.ask(1, produce("a"));
+    let epoch = cluster.status(1).leader_epoch;
+    cluster.run(SECOND);
+    cluster.drop_appends(true);
+    cluster.cut(1);
+    let leader = cluster.run_until_led_by_other(1);
+    let op = Op::EpochEnd {
+        epoch,
+        current_leader_epoch: None,
+    };
+    let asked = cluster.submit(leader, op);
+    cluster.run(SECOND / 5);
+    assert_eq!(cluster.answer(asked), None);
+    cluster.drop_appends(false);
+    cluster.run_until(|cluster| cluster.answer(asked).is_some());
+    let end = Outcome::EpochEnd {
+        epoch: Some(epoch),
+        end_offset: Some(Offset(1)),
+    };
+    assert_eq!(cluster.answer(asked), Some(Ok(end)));
+}
+
 #[test]
 fn a_new_leader_knows_no_latest_offset_before_it_has_committed_in_its_term() {
     let mut cluster = Cluster::new(3);

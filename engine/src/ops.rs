@@ -131,7 +131,8 @@ pub struct Fetch {
 /// Which replica may answer a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadFrom {
-    /// Only the leader, as Kafka's clients expect.
+    /// Only the leader, as Kafka's clients expect. Below a log start that is not known to be committed it
+    /// finds nothing yet, and is not out of range.
     Leader,
     /// Any replica, as far as it knows the commits.
     AnyReplica,

@@ -362,6 +362,12 @@ impl Positions {
         Some(last.unwrap_or(self.high_watermark))
     }
 
+    /// Whether an entry that is not committed yet moves the log start to `offset`, or further.
+    pub(crate) fn will_start_at(&self, offset: Offset) -> bool {
+        let mut ends = self.ends.iter().rev();
+        ends.any(|end| end.log_start >= Some(offset))
+    }
+
     /// Keeps no room for more.
     pub(crate) fn shrink(&mut self) {
         self.ends.shrink();

@@ -165,7 +165,7 @@ impl Part {
     fn has_records(&self) -> bool {
         match &self.state {
             State::Read(place, tail) | State::Watched(place, tail) => {
-                place.offset < tail.high_watermark
+                (tail.log_start_offset..tail.high_watermark).contains(&place.offset)
             }
             State::Unread(_) | State::Reading(..) | State::Failed(_) => false,
         }
@@ -385,7 +385,7 @@ impl FetchHandler {
         (is_read && !part.must_progress && part.bytes == 0).then_some(at)
     }
 
-    /// A part that was watched is to be read on.
+    /// A part is to be read again, from there.
     fn wake(&mut self, at: usize, place: Place) {
         self.parts[at].state = State::Unread(place);
         self.next = self.next.min(at);
@@ -430,9 +430,11 @@ impl FetchHandler {
         self.reading -= 1;
         self.promised -= promised;
         match result {
-            // What it holds was deleted meanwhile.
+            // What it holds was deleted meanwhile. Whether that puts it out of range is for the partition to say.
             Ok(fetched) if part.bytes > 0 && place.offset < fetched.log_start_offset => {
-                self.fail(at, ErrorCode::OffsetOutOfRange)
+                self.let_go(at);
+                let next = place.offset;
+                self.wake(at, Place { next, ..place });
             }
             Ok(fetched) => {
                 let next = fetched.next_offset;
@@ -459,10 +461,15 @@ impl FetchHandler {
         }
     }
 
-    fn fail(&mut self, at: usize, code: ErrorCode) {
+    fn let_go(&mut self, at: usize) {
         let part = &mut self.parts[at];
         self.bytes -= std::mem::take(&mut part.bytes);
-        (part.state, part.spans) = (State::Failed(code), Vec::new());
+        part.spans = Vec::new();
+    }
+
+    fn fail(&mut self, at: usize, code: ErrorCode) {
+        self.let_go(at);
+        self.parts[at].state = State::Failed(code);
     }
 
     /// Watches, instead of reading them, the parts that are known to be at their ends; but for the first of each

@@ -187,6 +187,8 @@ impl Partition {
         }
         let had_hole = env.store.first_hole(self.group).is_some();
         self.positions.restart(before, base.start.offset);
+        // The leader's may have been ahead.
+        self.is_log_start_ahead |= base.log_start_offset > self.log_start_offset;
         self.log_start_offset = base.log_start_offset;
         if let Some((at, owner)) = state.owner {
             env.effects.restored.push((self.group, at, owner));

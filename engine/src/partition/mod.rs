@@ -157,7 +157,7 @@ pub(crate) struct Partition {
     /// While it leads.
     succession: Option<Box<Succession>>,
     log_start_offset: Offset,
-    /// Whether no committed entry here says so yet: see [`retention`].
+    /// Whether it may be ahead of the commit: no committed entry has said so in this life. See [`retention`].
     is_log_start_ahead: bool,
     pending: OnDemand<Pending>,
     /// Whether it has appended since it [shrank](Partition::shrink), and so keeps the room for more.
@@ -227,7 +227,7 @@ impl Partition {
             producers: restored.producers,
             succession: None,
             log_start_offset: restored.log_start_offset,
-            is_log_start_ahead: false,
+            is_log_start_ahead: restored.log_start_offset > Offset::ZERO,
             pending,
             is_busy: false,
             next_read: 0,
@@ -338,6 +338,7 @@ impl Partition {
             pending.forget_arrivals();
         }
         self.note_backlog(env);
+        self.propose_owed_log_start(env);
         self.release_held(env);
         self.admit_queued(env);
         self.apply_outputs(env);

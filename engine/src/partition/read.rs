@@ -127,7 +127,11 @@ impl Partition {
         }
         self.check_epoch(fetch.current_leader_epoch)?;
         if fetch.offset < self.log_start_offset {
-            return Err(self.out_of_range(fetch.offset));
+            // A Kafka consumer asks next where the log starts, and perhaps another leader.
+            return match self.is_log_start_ahead && fetch.from == ReadFrom::Leader {
+                true => Ok(Start::Nothing),
+                false => Err(self.out_of_range(fetch.offset)),
+            };
         }
         if fetch.offset > self.positions.end_offset() && self.raft.leads_with_commit() {
             return Ok(Start::Beyond);

@@ -3,7 +3,9 @@
 //! A replica whose disk is full cannot append the entry that would give it room (FAULTS.md, F28). So a follower
 //! that says busy is told the log start beside the log. And while any replica is full, what retention lets go of
 //! goes at once, since no quorum may be left to commit that. Should another lead before the entry is committed, it
-//! may serve those records again, until its own next look. DeleteRecords always waits for its commit.
+//! may serve those records again, until its own next look; so no consumer is told that they are out of range
+//! before that commit. The disk does not say how a log start came about: one that is found there or in a base
+//! is committed once more. DeleteRecords always waits for its commit.
 
 use std::time::Duration;
 
@@ -35,13 +37,27 @@ impl Partition {
         if !self.raft.leads_with_commit() || env.is_stopping {
             return;
         }
-        let owed = self.is_log_start_ahead.then_some(self.log_start_offset);
-        let Some(offset) = self.surplus_end(env).or(owed) else {
+        let Some(offset) = self.surplus_end(env) else {
             return;
         };
         if is_any_full {
             self.move_log_start_ahead(env, offset);
         }
+        self.propose_log_start(env, offset);
+    }
+
+    /// A log start that is ahead is committed as soon as there is room: consumers below it wait for that.
+    pub(super) fn propose_owed_log_start<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        if self.is_log_start_ahead
+            && self.raft.leads_with_commit()
+            && !(self.is_frozen() || env.is_stopping)
+            && !self.positions.will_start_at(self.log_start_offset)
+        {
+            self.propose_log_start(env, self.log_start_offset);
+        }
+    }
+
+    fn propose_log_start<S: Storage>(&mut self, env: &mut Env<'_, S>, offset: Offset) {
         // No room now is no harm: the next look finds the same.
         let control = Control::LogStart(offset);
         if let Ok(Some(index)) = self.propose_control(env, EntryKind::LogStart, &control) {

@@ -52,6 +52,16 @@ fn what_is_deleted_meanwhile_is_not_sent() {
         fetched.log_start_offset = Offset(1);
     }
     wake(&mut bench, later);
+    let (id, _, Op::Fetch(again)) = bench.asked().remove(0) else {
+        panic!("it does not read")
+    };
+    assert_eq!(again.offset, Offset::ZERO);
+    let gone = OpError::OffsetOutOfRange {
+        offset: Offset::ZERO,
+        log_start_offset: Offset(1),
+        log_end_offset: Offset(2),
+    };
+    bench.answer(id, Err(gone));
     let answer = bench.expect::<FetchRequest>(12);
     assert_eq!(
         answer.topics[0].partitions[0].error,

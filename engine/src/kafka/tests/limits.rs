@@ -46,3 +46,21 @@ fn the_large_batch_that_goes_is_the_first_of_the_request_not_the_first_to_come()
     assert_eq!(fetch_of(&sizes, 4 * MIB).0, [0, 3 * MIB, 0, MIB, 0]);
     assert_eq!(fetch_of(&sizes, 0).0, [0, 3 * MIB, 0, 0, 0]);
 }
+
+#[test]
+fn a_partition_that_waits_below_its_log_start_keeps_no_large_batch_of_another_back() {
+    let mut bench = Bench::new(2);
+    bench.send(&fetch(500, 4 << 20, &[0, 0]), 12, 1);
+    let asked = bench.asked();
+    let mut waits = fetched(&[], 9);
+    if let Ok(Outcome::Fetched(nothing)) = &mut waits {
+        (nothing.next_offset, nothing.log_start_offset) = (Offset::ZERO, Offset(5));
+    }
+    bench.answer(asked[0].0, waits);
+    bench.answer(asked[1].0, fetched(&[], 1));
+    let again = bench.asked();
+    let [(_, group, Op::Fetch(op))] = &again[..] else {
+        panic!("{again:?}");
+    };
+    assert!(*group == asked[1].1 && op.must_progress);
+}

@@ -3,7 +3,7 @@
 use highwater_record::Offset;
 
 use super::cluster::{Cluster, RESERVE_BYTES};
-use super::{SECOND, list, produce, produced};
+use super::{SECOND, fetch, list, produce, produced};
 use crate::ops::{GroupConfig, OffsetSpec, Op, OpError, Outcome};
 
 const RECORD_BYTES: usize = 20_000;
@@ -208,6 +208,39 @@ fn deleting_what_only_the_leader_has_let_go_of_needs_a_commit() {
     let before = Some(start);
     let answer = cluster.ask(1, Op::DeleteRecords { before });
     assert!(!matches!(answer, Some(Ok(_))), "{answer:?}");
+}
+
+/// Whether node 1 says that the first record is gone; else it has the consumer wait.
+#[track_caller]
+fn says_out_of_range(cluster: &mut Cluster) -> bool {
+    match cluster.ask(1, fetch(0)) {
+        Some(Err(OpError::OffsetOutOfRange { .. })) => true,
+        Some(Ok(Outcome::Fetched(fetched))) if fetched.spans.is_empty() => false,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Else it could ask the next leader where the log starts, and be sent back.
+#[test]
+fn a_consumer_is_out_of_range_only_below_a_log_start_that_is_committed() {
+    let (mut cluster, start) = moved_in_need();
+    assert!(!says_out_of_range(&mut cluster));
+    cluster.leave_room(1, 1 << 30);
+    cluster.run(3 * SECOND);
+    assert_eq!(cluster.status(3).log_start_offset, start);
+    assert!(says_out_of_range(&mut cluster));
+}
+
+#[test]
+fn a_log_start_that_was_moved_in_need_is_committed_after_a_restart() {
+    let (mut cluster, start) = moved_in_need();
+    cluster.leave_room(1, 1 << 30);
+    cluster.restart(1);
+    cluster.submit(1, Op::Barrier);
+    cluster.run_until(|cluster| cluster.status(1).is_leader);
+    cluster.run(SECOND);
+    assert_eq!(cluster.status(3).log_start_offset, start);
+    assert!(says_out_of_range(&mut cluster));
 }
 
 /// Its no-op lies behind records for which nobody has room.

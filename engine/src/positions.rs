@@ -210,7 +210,7 @@ pub(crate) struct Advance {
 
 /// The places of one log in both number spaces.
 ///
-/// Invariants: `ends` are consecutive in index, not descending in offset, all above `committed`;
+/// Invariants: `ends` ascend in index, are not descending in offset, and all above `committed`;
 /// `high_watermark <= end_offset`, and it never falls but by a [base](Positions::restart), which
 /// is further on than anything committed here.
 #[derive(Debug)]
@@ -281,6 +281,27 @@ impl Positions {
             end_offset,
             log_start,
         });
+    }
+
+    /// An entry that lay in a hole, at `base_offset`, and is not committed yet, moves the log start to `offset`.
+    pub(crate) fn learn_log_start(
+        &mut self,
+        index: consensus::LogIndex,
+        base_offset: Offset,
+        offset: Offset,
+    ) {
+        let at = self.ends.partition_point(|end| end.index < index);
+        let learnt = End {
+            index,
+            end_offset: base_offset,
+            log_start: Some(offset),
+        };
+        match self.ends.get(at) {
+            Some(end) if end.index == index => self.ends[at] = learnt,
+            Some(_) => self.ends.insert(at, learnt),
+            // It was cut meanwhile.
+            None => {}
+        }
     }
 
     /// Everything from `first` on is gone, and the log ends at `end_offset`.
@@ -465,6 +486,18 @@ mod tests {
         });
         assert_eq!(positions.commit(at(1)).log_start, None);
         assert_eq!(positions.commit(at(2)).log_start, Some(Offset(3)));
+    }
+
+    #[test]
+    fn a_log_start_that_lay_in_a_hole_takes_effect_when_it_is_committed() {
+        // Amid the hole, and at its end.
+        for index in [3, 4] {
+            let mut positions = Positions::new(at(0), Offset(0));
+            positions.skip_to(at(4), Offset(5));
+            positions.learn_log_start(at(index), Offset(5), Offset(3));
+            assert_eq!(positions.commit(at(index - 1)).log_start, None);
+            assert_eq!(positions.commit(at(index)).log_start, Some(Offset(3)));
+        }
     }
 
     #[test]

@@ -214,8 +214,7 @@ impl Partition {
         self.producers.commit(index);
         env.store.commit(self.group, positions::index_to_log(index));
         if let Some(offset) = advance.log_start {
-            self.is_log_start_ahead &= offset < self.log_start_offset;
-            self.apply_log_start(env, offset);
+            self.commit_log_start(env, offset);
         }
         if was_before_start {
             // As after a start: the last life may have ended amid its unlinking.
@@ -226,6 +225,12 @@ impl Partition {
             .waiting
             .committed(index, high_watermark, env.effects);
         self.seal_closed(env);
+    }
+
+    /// A committed entry moves the log start.
+    pub(super) fn commit_log_start<S: Storage>(&mut self, env: &mut Env<'_, S>, offset: Offset) {
+        self.is_log_start_ahead &= offset < self.log_start_offset;
+        self.apply_log_start(env, offset);
     }
 
     /// The log start moves: this replica serves it from now on, and lets go of whole files below it.

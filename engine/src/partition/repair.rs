@@ -13,6 +13,7 @@ use highwater_log::{self as log, Entry, EntryKind, Read, ReadError, Replayed};
 use highwater_record::{BatchHeader, Vacant};
 
 use super::read::{PendingRead, READS_MAX};
+use super::restore::log_start_of;
 use super::{Effects, Env, Partition, PeerSend};
 use crate::peer::Section;
 use crate::positions;
@@ -179,6 +180,20 @@ impl Partition {
         }
     }
 
+    /// Nor what was deleted: until a file is sealed, only the entry says where the log starts.
+    fn learn_log_start<S: Storage>(&mut self, env: &mut Env<'_, S>, entry: &Replayed) {
+        let Some(offset) = log_start_of(entry) else {
+            return;
+        };
+        let index = positions::index_from_log(entry.id.index);
+        if index <= self.positions.committed() {
+            self.commit_log_start(env, offset);
+        } else {
+            self.positions
+                .learn_log_start(index, entry.base_offset, offset);
+        }
+    }
+
     /// A file is whole again; all of the log may be.
     pub(crate) fn handle_repaired<S: Storage>(
         &mut self,
@@ -198,6 +213,9 @@ impl Partition {
         }
         if is_whole {
             self.became_whole();
+        }
+        for entry in filled {
+            self.learn_log_start(env, entry);
         }
     }
 

@@ -106,10 +106,16 @@ pub fn condense(group: &mut RecoveredGroup) {
         let state = state.encode();
         group.snapshot = Some(log::Snapshot { at, state });
     }
-    group.replay.retain(|entry| {
-        let control = Control::read(&control_body(entry));
-        entry.id.index > at || matches!(control, Some(Control::LogStart(_)))
-    });
+    let stays = |entry: &Replayed| entry.id.index > at || log_start_of(entry).is_some();
+    group.replay.retain(stays);
+}
+
+/// Where an entry moves the log start, if it does.
+pub(super) fn log_start_of(entry: &Replayed) -> Option<Offset> {
+    match Control::read(&control_body(entry))? {
+        Control::LogStart(offset) => Some(offset),
+        Control::Noop | Control::Owner(_) => None,
+    }
 }
 
 /// Nothing if the snapshot includes all that is committed already.

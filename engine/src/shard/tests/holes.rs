@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use highwater_consensus::LogIndex;
+use highwater_record::Offset;
 
 use super::cluster::{Cluster, batch_of};
 use super::{fetch, node, produce, produce_as, produced};
@@ -66,6 +67,37 @@ fn a_file_that_is_gone_is_made_anew_from_what_peers_have() {
     for number in 1..=2 {
         let_lead(&mut cluster, number);
         assert!(serves_all(&mut cluster, number));
+    }
+}
+
+/// Seed 700312 of the simulator. Until a file is sealed, only that entry says where the log starts.
+#[test]
+fn a_deletion_that_lay_in_a_hole_counts_once_that_is_mended() {
+    // It learns of the entry before it knows that it is committed, or after.
+    for is_mended_first in [true, false] {
+        let mut cluster = Cluster::new(3);
+        cluster.elect(1);
+        let [before, after] = ["before the deletion", "after the deletion"];
+        produced(cluster.ask(1, produce(before)));
+        cluster.ask(1, Op::DeleteRecords { before: None });
+        produced(cluster.ask(1, produce(&"x".repeat(500))));
+        produced(cluster.ask(1, produce(after)));
+        cluster.run(SECOND);
+        assert_eq!(cluster.status(3).log_start_offset, Offset(1));
+        cluster.drop_supplies(!is_mended_first);
+        if is_mended_first {
+            cluster.cut(1);
+        }
+        cluster.restart_without_between(3, before, after);
+        cluster.run(SECOND / 2);
+        cluster.drop_supplies(false);
+        cluster.run_until(|cluster| cluster.report(3).gauges.quarantined == 0);
+        cluster.mend(1);
+        cluster.run(5 * SECOND);
+        assert_eq!(cluster.status(3).log_start_offset, Offset(1));
+        cluster.restart(3);
+        cluster.run(5 * SECOND);
+        assert_eq!(cluster.status(3).log_start_offset, Offset(1));
     }
 }
 

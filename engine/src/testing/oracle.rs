@@ -65,6 +65,8 @@ struct Group {
     batches: BTreeMap<BatchId, Offset>,
     /// Who led in which epoch.
     leaders: BTreeMap<u32, NodeId>,
+    /// The deletions that were acknowledged: before which offset, and the commit index by then.
+    deletions: Vec<(Offset, LogIndex)>,
 }
 
 /// How a replica stood, in one life of its node.
@@ -139,6 +141,27 @@ impl Oracle {
             log_start: now.log_start_offset,
         };
         Ok(())
+    }
+
+    /// It is acknowledged that the records before an offset are deleted, by an entry at or before `commit`.
+    pub(super) fn deleted(&mut self, group: GroupId, before: Offset, commit: LogIndex) {
+        self.group(group).deletions.push((before, commit));
+    }
+
+    /// How a replica stands that knows of all deletions in its log: of one in a hole it does not.
+    pub(super) fn standing_whole(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        now: &ReplicaStatus,
+    ) -> Result<(), Violation> {
+        let undone = |&&(before, index): &&(Offset, LogIndex)| {
+            now.commit_index >= index && now.log_start_offset < before
+        };
+        let undone = self.group(group).deletions.iter().find(undone);
+        demand(undone.is_none(), "what is deleted stays deleted", || {
+            format!("{node} {group}: {undone:?}, and {now:?}")
+        })
     }
 
     /// A replica tells a committed entry.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use highwater_record::{ALIGNMENT_MIN, Budget, Buffer, BufferPool};
+use highwater_record::{ALIGNMENT_MIN, Budget, Buffer, BufferPool, Offset};
 
 use super::clock::Clock;
 use super::disk::{Disk, SimStorage};
@@ -81,6 +81,8 @@ enum Asker {
     Embedded(u64),
     /// Somebody who reads from any replica, from an offset on.
     Peeker(GroupId, i64),
+    /// Somebody who deletes the records before an offset.
+    Deleter(GroupId, Offset),
     /// Nobody.
     Nobody,
 }

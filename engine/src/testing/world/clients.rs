@@ -435,14 +435,19 @@ impl World {
                 Ok(())
             }
             Asker::Peeker(group, offset) => self.peeked(node, group, offset, &result),
+            Asker::Deleter(group, before) => match (result, self.nodes[&node].status(group)) {
+                (Ok(_), Some(status)) => {
+                    self.report.reached.hit("records are deleted");
+                    self.oracle.deleted(group, before, status.commit_index);
+                    self.oracle.standing_whole(node, group, &status)
+                }
+                _ => Ok(()),
+            },
             Asker::Auditor(..) | Asker::Nobody => {
                 if let Ok(Outcome::Transferring { .. }) = result {
                     self.report
                         .reached
                         .hit("a leadership transfer is under way");
-                }
-                if let Ok(Outcome::LogStart { .. }) = result {
-                    self.report.reached.hit("records are deleted");
                 }
                 Ok(())
             }

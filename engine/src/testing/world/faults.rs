@@ -1,5 +1,6 @@
 //! What a plan does to the world.
 
+use std::iter;
 use std::time::Duration;
 
 use highwater_log::storage::MemoryDisk;
@@ -11,7 +12,7 @@ use super::super::history::Action;
 use super::super::network::Pair;
 use super::super::plan::Profile;
 use super::super::schedule::{Fault, FaultKind};
-use super::{Asker, Event, Node, Place, World};
+use super::{Asker, Event, Node, Place, World, front};
 use crate::{GroupId, NodeId, Op, ShardId};
 
 /// The process in histories that deletes records.
@@ -259,9 +260,12 @@ impl World {
         (Place { node, shard }, group)
     }
 
-    /// Somebody deletes what a consumer has read already.
+    /// Somebody deletes what a consumer has read already, at a replica that believes to lead if there is one.
     fn delete_records(&mut self, pick: u64) {
-        let (to, group) = self.pick_replica(pick);
+        let (any, group) = self.pick_replica(pick);
+        let mut replicas = self.watched.iter();
+        let leader = replicas.find(|((_, of), status)| *of == group && status.is_leader);
+        let to = leader.map_or(any, |(&(node, _), _)| front(node));
         let groups = self.groups();
         let Some(partition) = groups.get(&group) else {
             return;
@@ -276,7 +280,12 @@ impl World {
         };
         let open = self.history.invoke(DELETER, action.clone());
         self.history.info(open, action);
-        let before = Offset::from_wire(before);
-        self.ask(Asker::Nobody, to, group, Op::DeleteRecords { before });
+        // At times another asks for less at the same moment, which must not take anything back.
+        let less = pick.is_multiple_of(2).then_some(before / 2);
+        for offset in iter::once(before).chain(less).filter_map(Offset::from_wire) {
+            let before = Some(offset);
+            let asker = Asker::Deleter(group, offset);
+            self.ask(asker, to, group, Op::DeleteRecords { before });
+        }
     }
 }

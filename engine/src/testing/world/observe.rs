@@ -21,6 +21,10 @@ impl World {
         self.note_placements(at);
         for (group, status) in news.expect("the groups are known now") {
             self.oracle.standing(at.node, group, &status)?;
+            let running = self.running(at).expect("it has taken a turn");
+            if running.shard.store().first_hole(group).is_none() {
+                self.oracle.standing_whole(at.node, group, &status)?;
+            }
             let before = self.watched.insert((at.node, group), status.clone());
             if status.is_leader && !before.as_ref().is_some_and(|before| before.is_leader) {
                 self.note_leader_for_disks();

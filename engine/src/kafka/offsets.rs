@@ -292,13 +292,21 @@ impl Question for ListOffsets {
         let Op::ListOffset { spec, .. } = asked else {
             return told;
         };
-        match (told, record_of(*spec, batch)) {
-            (Outcome::Listed { leader_epoch, .. }, Some((offset, timestamp))) => Outcome::Listed {
+        let Outcome::Listed {
+            offset: Some(first),
+            leader_epoch,
+            ..
+        } = told
+        else {
+            return told;
+        };
+        match record_of(*spec, batch, first) {
+            Some((offset, timestamp)) => Outcome::Listed {
                 offset: Some(offset),
                 timestamp,
                 leader_epoch,
             },
-            (told, _) => told,
+            None => told,
         }
     }
 
@@ -314,10 +322,10 @@ impl Question for ListOffsets {
     }
 }
 
-/// The record in a batch that is looked for, with its timestamp. Nothing if the records are
-/// compressed: a turn decompresses nothing, so the answer is the batch's first offset, at or before
-/// the record, as a consumer must expect anyway if records are not in order of time.
-fn record_of(spec: OffsetSpec, batch: &[u8]) -> Option<(Offset, i64)> {
+/// The record in a batch that is looked for, with its timestamp; not before `first`, as the log may start
+/// amid the batch. Nothing if the records are compressed: a turn decompresses nothing, so the answer is `first`,
+/// at or before the record, as a consumer must expect anyway if records are not in order of time.
+fn record_of(spec: OffsetSpec, batch: &[u8], first: Offset) -> Option<(Offset, i64)> {
     let limits = BatchLimits::consumer();
     let header = BatchHeader::read(batch).ok()?;
     if header.compression() != Compression::None {
@@ -330,12 +338,12 @@ fn record_of(spec: OffsetSpec, batch: &[u8]) -> Option<(Offset, i64)> {
         OffsetSpec::Earliest | OffsetSpec::Latest => return None,
     };
     let records = batch.records(&limits).ok()?;
-    let found = records
+    let base_offset = header.base_offset();
+    records
         .iter()
         .filter_map(Result::ok)
-        .find(|record| record.timestamp >= wanted)?;
-    let offset = header.base_offset().advance(found.offset_delta.into());
-    Some((offset, found.timestamp))
+        .map(|it| (base_offset.advance(it.offset_delta.into()), it.timestamp))
+        .find(|&(offset, timestamp)| offset >= first && timestamp >= wanted)
 }
 
 /// Timestamps below zero have meanings of their own (Kafka's ListOffsetsRequest).

@@ -843,7 +843,12 @@ fn a_producer_that_is_not_known_is_told_an_offset() {
 
 #[test]
 fn a_time_is_found_to_the_record_unless_it_would_have_to_be_decompressed() {
-    for (compression, expected) in [(Compression::None, (12, 70)), (Compression::Gzip, (10, 80))] {
+    for (compression, first, expected) in [
+        (Compression::None, 10, (12, 70)),
+        (Compression::Gzip, 10, (10, 80)),
+        // The log starts amid the batch.
+        (Compression::None, 13, (13, 80)),
+    ] {
         let mut builder = RecordBatchBuilder::new(compression, 1 << 20);
         for timestamp in [50, 60, 70, 80] {
             builder.append(timestamp, None, Some(b"x"), &[]).unwrap();
@@ -863,13 +868,13 @@ fn a_time_is_found_to_the_record_unless_it_would_have_to_be_decompressed() {
         bench.send(&request, 7, 1);
         let (id, ..) = bench.asked().remove(0);
         let told = Outcome::Listed {
-            offset: Some(Offset(10)),
+            offset: Some(Offset(first)),
             timestamp: 80,
             leader_epoch: None,
         };
         bench.answer(id, Ok(told));
         let (id, _, op) = bench.asked().remove(0);
-        assert!(matches!(op, Op::Fetch(f) if f.offset == Offset(10) && f.must_progress));
+        assert!(matches!(op, Op::Fetch(f) if f.offset == Offset(first) && f.must_progress));
         bench.answer(id, fetched(&[&batch], 14));
         let answer = bench.expect::<ListOffsetsRequest>(7);
         let found = &answer.topics[0].partitions[0];

@@ -89,7 +89,10 @@ impl Campaign {
                     writeln!(out, "  needs {fault}")?;
                 }
                 writeln!(out, "  again: {}", failure.again)?;
-                keep_history(wanted, &failure.history)
+                match self.failed {
+                    1 => keep_history(wanted, &failure.history),
+                    _ => Ok(()),
+                }
             }
         }
     }
@@ -103,7 +106,9 @@ impl Campaign {
     ) -> anyhow::Result<()> {
         let report = outcome.result.as_ref().expect("it has passed");
         write!(out, "{}", outcome.trace)?;
-        keep_history(wanted, &outcome.history.events)?;
+        if self.failed == 0 {
+            keep_history(wanted, &outcome.history.events)?;
+        }
         if wanted.hash {
             writeln!(out, "{:016x}", report.trace_hash)?;
         } else if wanted.record && seed.is_multiple_of(RECHECK_EVERY) {

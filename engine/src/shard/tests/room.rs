@@ -3,7 +3,7 @@
 use highwater_record::Offset;
 
 use super::cluster::{Cluster, RESERVE_BYTES};
-use super::{SECOND, fetch, list, produce, produced};
+use super::{SECOND, fetch, list, node, produce, produced};
 use crate::ops::{GroupConfig, OffsetSpec, Op, OpError, Outcome};
 
 const RECORD_BYTES: usize = 20_000;
@@ -181,7 +181,10 @@ fn f28_retention_frees_a_quorum_that_can_commit_nothing() {
 
 /// The leader's log starts there, and no other does.
 fn moved_in_need() -> (Cluster, Offset) {
-    let mut cluster = filled(&[], 0);
+    move_in_need(filled(&[], 0))
+}
+
+fn move_in_need(mut cluster: Cluster) -> (Cluster, Offset) {
     cluster.keep_full(1);
     cluster.cut(2);
     cluster.submit_together(1, (0..20).map(|_| record()));
@@ -241,6 +244,25 @@ fn a_log_start_that_was_moved_in_need_is_committed_after_a_restart() {
     cluster.run(SECOND);
     assert_eq!(cluster.status(3).log_start_offset, start);
     assert!(says_out_of_range(&mut cluster));
+}
+
+#[test]
+fn a_log_start_that_came_with_a_base_is_committed_by_who_got_it() {
+    let mut cluster = filled(&[], 0);
+    cluster.cut(2);
+    (0..RECORDS).for_each(|_| _ = produced(cluster.ask(1, record())));
+    let (mut cluster, start) = move_in_need(cluster);
+    assert!(cluster.status(2).log_end_offset < start);
+    cluster.mend(2);
+    cluster.run_until(|cluster| cluster.status(2).log_start_offset == start);
+    cluster.cut(1);
+    let leader = cluster.run_until_led_by_other(1);
+    cluster.run(SECOND);
+    if leader == 3 {
+        assert_eq!(cluster.status(3).log_start_offset, Offset::ZERO);
+        cluster.ask(3, Op::Transfer { to: Some(node(2)) });
+    }
+    cluster.run_until(|cluster| cluster.status(3).log_start_offset == start);
 }
 
 /// Its no-op lies behind records for which nobody has room.

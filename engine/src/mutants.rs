@@ -63,6 +63,12 @@ pub enum Mutant {
     AnswerWithoutReadPoint,
     /// Of the moves of the log start that are committed together, the last counts.
     LastLogStartCounts,
+    /// A leader searches by time without making sure that it still is one.
+    SearchWithoutReadPoint,
+    /// A leader searches by time though its log has a hole.
+    SearchPassesHoles,
+    /// There is said to be no record while the one with the largest timestamp is not committed.
+    LatestRecordNotAwaited,
 }
 
 #[cfg(any(test, feature = "mutants"))]

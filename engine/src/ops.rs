@@ -148,7 +148,7 @@ pub enum OffsetSpec {
     /// That of the first batch with a record at or after this time, in milliseconds since the
     /// Unix epoch.
     Timestamp(i64),
-    /// That of the record with the largest timestamp (KIP-734).
+    /// That of the record with the largest timestamp (KIP-734). If it is not committed yet, the answer waits for that.
     MaxTimestamp,
 }
 
@@ -384,7 +384,8 @@ pub enum OpError {
     /// Memory, disk or the window of uncommitted entries is full. Nothing was done; try later.
     #[error("busy: {0}")]
     Busy(&'static str),
-    /// The new leader has not committed in its term yet. Try again soon.
+    /// The new leader has not committed in its term yet, or the old one has gone before what a search had found
+    /// was committed. Try again soon.
     #[error("the leader does not know its high watermark yet")]
     OffsetNotAvailable,
     /// The offset is below the log start, or above the log end.

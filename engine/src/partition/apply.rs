@@ -373,6 +373,7 @@ impl Partition {
                 timestamp: -1,
                 leader_epoch: Some(positions::epoch(self.raft.term())),
             }),
+            ReadPoint::Search(timestamp) => return self.search(env, origin, timestamp),
             ReadPoint::Beyond(offset) => self.fetched_beyond(offset),
             ReadPoint::EpochEnd(epoch) => self.epoch_end(env, epoch),
             ReadPoint::Refused(error) => Err(OpError::Producer(error)),

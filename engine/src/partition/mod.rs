@@ -22,6 +22,7 @@ mod repair;
 mod restore;
 mod retention;
 mod room;
+mod search;
 mod send;
 mod spare;
 mod state;

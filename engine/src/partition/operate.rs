@@ -223,18 +223,19 @@ impl Partition {
         if let Err(error) = checked.and_then(|()| self.check_offsets_are_known()) {
             return env.effects.done.push((origin, Err(error)));
         }
-        match spec {
-            // A deposed leader would send back a consumer that its successor has found out of range.
-            OffsetSpec::Earliest => self.read_point(env, origin, ReadPoint::Earliest),
-            OffsetSpec::Latest => self.read_point(env, origin, ReadPoint::Latest),
-            OffsetSpec::Timestamp(timestamp) => self.lookup_timestamp(env, origin, timestamp),
-            OffsetSpec::MaxTimestamp => {
-                let found = env.store.max_timestamp(self.group);
-                let result = found
-                    .map(|found| self.timestamp_found(found))
-                    .map_err(|error| self.read_failed(error));
-                env.effects.done.push((origin, result));
+        // A deposed leader would send back a consumer that its successor has found out of range, and
+        // find nothing of what that has acknowledged.
+        let what = match spec {
+            OffsetSpec::Earliest => ReadPoint::Earliest,
+            OffsetSpec::Latest => ReadPoint::Latest,
+            OffsetSpec::Timestamp(timestamp) => ReadPoint::Search(Some(timestamp)),
+            OffsetSpec::MaxTimestamp => ReadPoint::Search(None),
+        };
+        match what {
+            ReadPoint::Search(timestamp) if mutant!(SearchWithoutReadPoint) => {
+                self.search(env, origin, timestamp);
             }
+            what => self.read_point(env, origin, what),
         }
     }
 

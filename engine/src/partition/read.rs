@@ -3,7 +3,7 @@
 
 use highwater_consensus::{Lane, LogIndex, NodeId, Session};
 use highwater_log::storage::Storage;
-use highwater_log::{self as log, Entry, EntryKind, Lookup, Read, ReadError, TimestampOffset};
+use highwater_log::{self as log, Entry, EntryKind, Read, ReadError};
 use highwater_record::{BATCH_HEADER_BYTES, Budget, Buffer, Charge, Offset};
 
 use super::waiting::ReadPoint;
@@ -362,12 +362,6 @@ impl Partition {
         log::Ticket(self.next_read)
     }
 
-    pub(super) fn await_timestamp(&mut self, ticket: log::Ticket, origin: Origin) {
-        self.pending
-            .reads
-            .insert(ticket.0, PendingRead::Timestamp { origin });
-    }
-
     /// What was read is there.
     pub(crate) fn handle_read_done<S: Storage>(
         &mut self,
@@ -417,60 +411,6 @@ impl Partition {
                 self.supply_read(env.effects, (to, session), last, result);
             }
             Some(PendingRead::Timestamp { .. }) | None => {}
-        }
-    }
-
-    /// A search by time has ended.
-    pub(crate) fn handle_timestamp_done(
-        &mut self,
-        effects: &mut Effects,
-        ticket: log::Ticket,
-        result: Result<Option<TimestampOffset>, ReadError>,
-    ) {
-        if let Some(PendingRead::Timestamp { origin }) = self.pending.reads.remove(&ticket.0) {
-            let result = result
-                .map(|found| self.timestamp_found(found))
-                .map_err(|error| self.read_failed(error));
-            self.done(effects, origin, result);
-        }
-    }
-
-    /// A batch found by its time, if it is committed.
-    pub(super) fn timestamp_found(&self, found: Option<TimestampOffset>) -> Outcome {
-        let found = found.map(|found| TimestampOffset {
-            offset: found.offset.max(self.log_start_offset),
-            ..found
-        });
-        let found = found.filter(|found| found.offset < self.positions.high_watermark());
-        let term = found.and_then(|it| self.raft.term_at(positions::index_from_log(it.index)));
-        Outcome::Listed {
-            offset: found.map(|found| found.offset),
-            timestamp: found.map_or(-1, |found| found.timestamp),
-            leader_epoch: term.map(positions::epoch),
-        }
-    }
-
-    pub(super) fn lookup_timestamp<S: Storage>(
-        &mut self,
-        env: &mut Env<'_, S>,
-        origin: Origin,
-        timestamp: i64,
-    ) {
-        if self.pending.reads.len() >= READS_MAX {
-            let busy = OpError::Busy("too many reads are under way");
-            return self.done(env.effects, origin, Err(busy));
-        }
-        let ticket = self.new_ticket();
-        match env
-            .store
-            .offset_for_timestamp(self.group, timestamp, ticket)
-        {
-            Ok(Lookup::Ready(found)) => {
-                let outcome = self.timestamp_found(found);
-                self.done(env.effects, origin, Ok(outcome));
-            }
-            Ok(Lookup::Pending) => self.await_timestamp(ticket, origin),
-            Err(error) => self.done(env.effects, origin, Err(self.read_failed(error))),
         }
     }
 

@@ -54,6 +54,8 @@ pub(super) enum ReadPoint {
     Earliest,
     /// [`Op::ListOffset`] of the latest.
     Latest,
+    /// [`Op::ListOffset`] of a timestamp, or of the largest.
+    Search(Option<i64>),
     /// An [`Op::Fetch`] from beyond the log's end.
     Beyond(Offset),
     /// An [`Op::EpochEnd`] that a deposed leader might answer wrongly.
@@ -78,6 +80,8 @@ pub(super) struct Waiting {
     uncommitted: VecDeque<Uncommitted>,
     /// Duplicates of what is not committed yet, by the offset behind the original.
     duplicates: BTreeMap<Offset, Vec<(Origin, Outcome)>>,
+    /// Searches that have found a batch which is not committed yet, with its index.
+    found: Vec<(LogIndex, Origin, Outcome)>,
     /// Of the high watermark.
     pub(super) offsets: Watches<Offset>,
     /// Of the commit index.
@@ -92,6 +96,7 @@ impl Waiting {
         let Waiting {
             uncommitted,
             duplicates,
+            found,
             offsets,
             indexes,
             barriers,
@@ -99,6 +104,7 @@ impl Waiting {
         } = self;
         uncommitted.is_empty()
             && duplicates.is_empty()
+            && found.is_empty()
             && offsets.is_empty()
             && indexes.is_empty()
             && barriers.is_empty()
@@ -146,6 +152,20 @@ impl Waiting {
         retries.push((origin, outcome));
     }
 
+    /// `outcome` is the answer to a search once the entry at `index` is committed.
+    pub(super) fn await_found(
+        &mut self,
+        index: LogIndex,
+        origin: Origin,
+        outcome: Outcome,
+    ) -> Result<(), OpError> {
+        if self.found.len() >= WAITING_MAX {
+            return Err(OpError::Busy("too many searches wait"));
+        }
+        self.found.push((index, origin, outcome));
+        Ok(())
+    }
+
     /// Everything up to `index` is committed, and the high watermark is there.
     pub(super) fn committed(
         &mut self,
@@ -169,6 +189,9 @@ impl Waiting {
                 .done
                 .extend(answers.map(|(origin, outcome)| (origin, Ok(outcome))));
         }
+        for (_, origin, outcome) in self.found.extract_if(.., |(at, ..)| *at <= index) {
+            effects.done.push((origin, Ok(outcome)));
+        }
         effects.moved(self.offsets.take_passed(high_watermark));
         effects.moved(self.indexes.take_passed(index));
     }
@@ -188,6 +211,10 @@ impl Waiting {
         };
         for origin in appended.chain(duplicates) {
             effects.done.push((origin, Err(error.clone())));
+        }
+        for (_, origin, _) in self.found.drain(..) {
+            let again = OpError::OffsetNotAvailable;
+            effects.done.push((origin, Err(again)));
         }
     }
 
@@ -243,6 +270,7 @@ impl Waiting {
     /// Keeps no room for more.
     pub(super) fn shrink(&mut self) {
         self.uncommitted.shrink_to_fit();
+        self.found.shrink_to_fit();
         self.held.shrink_to_fit();
         self.offsets.shrink();
         self.indexes.shrink();

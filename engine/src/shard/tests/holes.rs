@@ -5,13 +5,13 @@ use std::time::Duration;
 use highwater_consensus::LogIndex;
 use highwater_record::Offset;
 
-use super::cluster::{Cluster, batch_of};
-use super::{fetch, node, produce, produce_as, produced};
-use crate::ops::{GroupConfig, Op, OpError, Outcome, Produce};
+use super::cluster::{Cluster, batch_at, batch_of};
+use super::{fetch, list, node, produce, produce_as, produced};
+use crate::ops::{GroupConfig, OffsetSpec, Op, OpError, Outcome, Produce};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Entries in several files, led by node 3; of the others one file each is gone, and what would
+/// Records in several files, whose times are their offsets, led by node 3; of the others one file each is gone, and what would
 /// mend it does not arrive.
 fn damaged(numbers: &[u32]) -> Cluster {
     let mut cluster = Cluster::new(3);
@@ -20,9 +20,9 @@ fn damaged(numbers: &[u32]) -> Cluster {
         segment_bytes: 64 << 10,
         ..GroupConfig::default()
     });
-    for _ in 0..40 {
-        let answer = cluster.ask(3, produce(&"x".repeat(5_000)));
-        assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
+    for time in 0..40 {
+        let batches = vec![batch_at(time, &"x".repeat(5_000))];
+        produced(cluster.ask(3, Op::Produce(Produce { batches })));
     }
     cluster.drop_supplies(true);
     for &number in numbers {
@@ -57,6 +57,37 @@ fn a_leader_whose_log_is_not_whole_makes_way() {
     assert!(serves_all(&mut cluster, leader));
     cluster.run(60 * SECOND);
     assert!(cluster.status(leader).is_leader, "it has no reason to go");
+}
+
+/// The times of what is gone are not known, so a search would pass it.
+#[test]
+fn a_leader_whose_log_is_not_whole_leaves_searches_to_the_next() {
+    let mut cluster = damaged(&[1]);
+    let_lead(&mut cluster, 1);
+    // Whether it is answered, which must then be right.
+    let search = |cluster: &mut Cluster, leader, time| match cluster
+        .ask(leader, list(OffsetSpec::Timestamp(time)))
+    {
+        Some(Ok(Outcome::Listed { offset, .. })) => {
+            assert_eq!(offset, Offset::from_wire(time));
+            true
+        }
+        Some(Err(OpError::Storage(_))) => false,
+        other => panic!("{other:?}"),
+    };
+    (0..40).for_each(|time| _ = search(&mut cluster, 1, time));
+    assert!(cluster.status(1).is_leader);
+    let leader = cluster.run_until_led_by_other(1);
+    cluster.run(SECOND);
+    assert!((0..40).all(|time| search(&mut cluster, leader, time)));
+}
+
+#[test]
+fn planted_a_search_passes_holes() {
+    crate::mutants::is_found(
+        crate::mutants::Mutant::SearchPassesHoles,
+        a_leader_whose_log_is_not_whole_leaves_searches_to_the_next,
+    );
 }
 
 #[test]

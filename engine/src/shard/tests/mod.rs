@@ -18,6 +18,7 @@ mod restarts;
 mod resumption;
 mod retention;
 mod room;
+mod searches;
 mod spare;
 mod stalling;
 mod stop;

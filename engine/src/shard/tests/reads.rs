@@ -111,7 +111,8 @@ fn who_waits_for_the_disk_is_answered_when_the_group_is_dropped() {
         max_bytes: 1,
     };
     let asked = [fetch(0), entries, list(OffsetSpec::Timestamp(1))];
-    let tickets = asked.map(|op| cluster.push(1, op));
+    cluster.stall(1, true);
+    let tickets = asked.map(|op| cluster.submit(1, op));
     cluster.drop_group();
     let answers = tickets.map(|ticket| cluster.answer(ticket));
     assert_eq!(answers, [const { Some(Err(OpError::UnknownGroup)) }; 3]);

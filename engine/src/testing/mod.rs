@@ -17,6 +17,7 @@ pub mod oracle;
 mod plan;
 mod reached;
 mod schedule;
+mod searches;
 mod shrink;
 mod trace;
 mod world;

@@ -8,6 +8,7 @@ use std::fmt;
 
 use highwater_record::{BatchHeader, Offset};
 
+use super::searches::{Dated, Search, Searched};
 use crate::{CommittedEntry, CommittedKind, GroupId, LogIndex, NodeId, ReplicaStatus};
 
 /// Something that must never happen has happened.
@@ -54,6 +55,7 @@ struct Seen {
     kind: CommittedKind,
     body_crc: u32,
     batch: Option<BatchId>,
+    max_timestamp: Option<i64>,
 }
 
 /// One group, as it must be everywhere.
@@ -67,6 +69,11 @@ struct Group {
     leaders: BTreeMap<u32, NodeId>,
     /// The deletions that were acknowledged: before which offset, and the commit index by then.
     deletions: Vec<(Offset, LogIndex)>,
+    /// The highest that any replica has had.
+    high_watermark: Offset,
+    /// The same.
+    log_start: Offset,
+    searches: Vec<Searched>,
 }
 
 /// How a replica stood, in one life of its node.
@@ -108,6 +115,9 @@ impl Oracle {
                 format!("{leader} and {node} both lead {group} in epoch {epoch}")
             })?;
         }
+        let known = self.group(group);
+        known.high_watermark = known.high_watermark.max(now.high_watermark);
+        known.log_start = known.log_start.max(now.log_start_offset);
         let before = self.standings.entry((node, group)).or_default();
         demand(
             now.high_watermark >= before.high_watermark,
@@ -171,10 +181,12 @@ impl Oracle {
         group: GroupId,
         entry: &CommittedEntry,
     ) -> Result<(), Violation> {
+        let header = BatchHeader::read(&entry.body).ok();
         let seen = Seen {
             kind: entry.kind,
             body_crc: highwater_record::crc32c(&entry.body),
-            batch: batch_of(&entry.body),
+            batch: header.as_ref().and_then(id_of),
+            max_timestamp: header.map(|it| it.max_timestamp()),
         };
         let index = entry.index;
         let known = self.group(group);
@@ -210,6 +222,31 @@ impl Oracle {
         let first = *known.batches.entry(batch).or_insert(base_offset);
         demand(first == base_offset, "S5 each batch is there once", || {
             format!("{node} {group}: {batch} at {base_offset:?} and at {first:?}")
+        })
+    }
+
+    /// The highest high watermark that a replica of a group has had.
+    pub(super) fn high_watermark(&self, group: GroupId) -> Offset {
+        let known = self.groups.get(&group);
+        known.map_or(Offset::ZERO, |it| it.high_watermark)
+    }
+
+    /// A search by time is answered.
+    pub(super) fn searched(&mut self, search: Search, found: Option<Offset>) {
+        let known = self.group(search.group);
+        known.searches.push(Searched {
+            search,
+            found,
+            log_start: known.log_start,
+            high_watermark: known.high_watermark,
+        });
+    }
+
+    /// Compares all answers to searches with what was committed.
+    pub(super) fn judge_searches(&self) -> Result<(), Violation> {
+        self.groups.values().try_for_each(|group| {
+            let batches: Vec<Dated> = group.log.values().filter_map(Seen::dated).collect();
+            group.searches.iter().try_for_each(|it| it.judge(&batches))
         })
     }
 
@@ -280,8 +317,21 @@ impl Group {
     }
 }
 
-fn batch_of(body: &[u8]) -> Option<BatchId> {
-    id_of(&BatchHeader::read(body).ok()?)
+impl Seen {
+    fn dated(&self) -> Option<Dated> {
+        let CommittedKind::Data {
+            base_offset,
+            offset_span,
+        } = self.kind
+        else {
+            return None;
+        };
+        Some(Dated {
+            base_offset,
+            end_offset: base_offset.advance(offset_span.into()),
+            max_timestamp: self.max_timestamp?,
+        })
+    }
 }
 
 fn id_of(header: &BatchHeader) -> Option<BatchId> {

@@ -139,6 +139,8 @@ pub struct Plan {
     pub consumers: u32,
     /// Whether they ask now and then where the epoch of their last record ends (KIP-320).
     pub consumers_validate: bool,
+    /// Whether somebody searches by time, at every replica that believes to lead.
+    pub searches: bool,
     /// How long producers wait between two batches, at most.
     pub pause_max: Duration,
     /// How long faults happen.
@@ -275,6 +277,7 @@ impl Plan {
             plain_producers: rng.u32(0..=2),
             consumers: rng.u32(1..=4),
             consumers_validate: stream(seed, "validation").u8(..3) == 0,
+            searches: stream(seed, "searches").u8(..3) == 0,
             pause_max: pause_max(seed, batch_records_max),
             turbulence: Duration::from_secs(60),
             acked_min: 1_000,

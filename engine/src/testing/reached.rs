@@ -136,6 +136,8 @@ pub const REACHABLE: &[&str] = &[
     "a file is zeroed ahead",
     "a journal is written",
     "a follower serves a read",
+    "a search by time finds a record",
+    "a search by time finds none",
     "a node cannot start for want of room",
     "a node has stopped in order",
     "a node is refused with an empty disk",

@@ -28,6 +28,7 @@ use super::history::{self, History, Partition};
 use super::network::{Network, Pair};
 use super::oracle::{Oracle, Violation, demand};
 use super::plan::{Plan, stream};
+use super::searches::Search;
 use super::trace::Trace;
 use crate::kafka::KafkaService;
 use crate::{
@@ -81,6 +82,8 @@ enum Asker {
     Embedded(u64),
     /// Somebody who reads from any replica, from an offset on.
     Peeker(GroupId, i64),
+    /// Somebody who searches by time.
+    Searcher(Search),
     /// Somebody who deletes the records before an offset.
     Deleter(GroupId, Offset),
     /// Nobody.
@@ -269,6 +272,7 @@ impl World {
         self.come_to_rest()?;
         self.read_replicas()?;
         self.judge_history()?;
+        self.oracle.judge_searches()?;
         self.await_mending()
     }
 

@@ -5,9 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::client::Client;
 use super::super::history::Partition;
 use super::super::oracle::Violation;
-use super::{AUDIT_INTERVAL, Asker, Event, Node, Place, World, front};
+use super::super::searches::Search;
+use super::{AUDIT_INTERVAL, Asker, EPOCH_MS, Event, Node, Place, World, front};
 use crate::controller::Controller;
-use crate::{CONTROLLER, GroupId, LogIndex, NodeId, Op, OpError, OpResult, Outcome, ShardId};
+use crate::{
+    CONTROLLER, GroupId, LogIndex, NodeId, OffsetSpec, Op, OpError, OpResult, Outcome, ShardId,
+};
 
 /// Bytes of entries that the auditor is given at once.
 pub(super) const AUDIT_BYTES: usize = 64 << 10;
@@ -35,6 +38,9 @@ impl World {
         self.note_lag();
         self.note_hindrance();
         self.peek_somewhere();
+        if self.plan.searches {
+            self.search_somewhere();
+        }
     }
 
     /// Asks a replica for what is committed behind what it has told.
@@ -94,6 +100,35 @@ impl World {
             .i64(status.log_start_offset.to_wire().min(end - 1)..end);
         let shard = ShardId(self.rng.u16(0..self.plan.shards_of(node)));
         self.peek(Place { node, shard }, group, offset);
+    }
+
+    /// Searches a partition by time, at all replicas that believe to lead it.
+    fn search_somewhere(&mut self) {
+        let Some(group) = self.rng.choice(Vec::from_iter(self.groups().into_keys())) else {
+            return;
+        };
+        let passed = i64::try_from(self.now.as_millis()).expect("short runs");
+        // Amid what is being written, lately, at any time; or the largest.
+        let ages_max = [Some(200), Some(3_000), Some(passed), None];
+        let age_max = ages_max[self.rng.usize(..ages_max.len())];
+        let timestamp = age_max.map(|ms| EPOCH_MS + passed - self.rng.i64(0..=ms));
+        let visible = self.oracle.high_watermark(group);
+        for node in (1..=self.plan.nodes).map(NodeId) {
+            let status = self.nodes[&node].status(group);
+            if status.is_some_and(|it| it.is_leader) {
+                let search = Search {
+                    node,
+                    group,
+                    timestamp,
+                    visible,
+                };
+                let op = Op::ListOffset {
+                    spec: timestamp.map_or(OffsetSpec::MaxTimestamp, OffsetSpec::Timestamp),
+                    current_leader_epoch: None,
+                };
+                self.ask(Asker::Searcher(search), front(node), group, op);
+            }
+        }
     }
 
     pub(super) fn audited(

@@ -435,6 +435,16 @@ impl World {
                 Ok(())
             }
             Asker::Peeker(group, offset) => self.peeked(node, group, offset, &result),
+            Asker::Searcher(search) => {
+                if let Ok(Outcome::Listed { offset, .. }) = result {
+                    self.report.reached.hit(match offset {
+                        Some(_) => "a search by time finds a record",
+                        None => "a search by time finds none",
+                    });
+                    self.oracle.searched(search, offset);
+                }
+                Ok(())
+            }
             Asker::Deleter(group, before) => match (result, self.nodes[&node].status(group)) {
                 (Ok(_), Some(status)) => {
                     self.report.reached.hit("records are deleted");

@@ -268,7 +268,7 @@ impl World {
         let Some(status) = self.nodes[&node].status(group) else {
             return may_lack;
         };
-        let is_behind = status.commit_index < self.oracle.commit_of(group);
+        let is_behind = status.high_watermark < self.oracle.high_watermark(group);
         may_lack && is_behind && !status.is_leader
     }
 }

@@ -1,6 +1,7 @@
 """The real input and its ground truth, and the judgement of what came back."""
 
 import collections
+import datetime
 import gzip
 import hashlib
 import json
@@ -54,6 +55,12 @@ class Flights:
         counts = {key: len(rows) for key, rows in by_key.items()}
         assert counts == self.truth["flights_by_carrier"]
         assert sums == self.truth["total_arr_delay_minutes_by_carrier"]
+
+
+def hour_ms(row: str) -> int:
+    """The hour for which a flight was planned, as a Kafka timestamp."""
+    hour = datetime.datetime.fromisoformat(row.rsplit(",", 1)[1].replace("Z", "+00:00"))
+    return int(hour.timestamp()) * 1000
 
 
 def carrier(row: str) -> str:

@@ -19,7 +19,7 @@ import sys
 import tempfile
 import time
 
-from flights import Flights, carrier
+from flights import Flights, carrier, hour_ms
 from tools import consume, run
 
 CODECS = ["gzip", "snappy", "lz4", "zstd"]
@@ -145,6 +145,30 @@ class Checks:
         finally:
             consumer.close()
 
+    def confluent_times(self) -> None:
+        """Searches by time, in many files. The flights are not in its order: October follows January."""
+        from confluent_kafka import Producer, TopicPartition
+        from confluent_kafka.admin import AdminClient, OffsetSpec
+
+        topic = self.cluster.topic("confluent-times", 1, "retention.ms=-1", "segment.bytes=4194304")
+        settings = {"bootstrap.servers": self.cluster.bootstrap}
+        times = [hour_ms(row) for row in self.flights.rows]
+        producer = Producer({**settings, "enable.idempotence": True, "queue.buffering.max.messages": 1_000_000})
+        for row, at in zip(self.flights.rows, times):
+            producer.produce(topic, row, timestamp=at)
+        assert producer.flush(120) == 0, "not everything was acknowledged"
+        admin = AdminClient(settings)
+
+        def check(spec: OffsetSpec, wanted: int) -> None:
+            (answer,) = admin.list_offsets({TopicPartition(topic, 0): spec}, request_timeout=60).values()
+            first = next(((offset, at) for offset, at in enumerate(times) if at >= wanted), (-1, -1))
+            found = (answer.result().offset, answer.result().timestamp)
+            assert found == first, f"{found} instead of {first} for {wanted}"
+
+        for wanted in [1, *times[::10_000], max(times), max(times) + 1]:
+            check(OffsetSpec.for_timestamp(wanted), wanted)
+        check(OffsetSpec.max_timestamp(), max(times))
+
     def confluent_codecs(self) -> None:
         for codec in CODECS:
             topic = self.cluster.topic(f"confluent-{codec}", 6)
@@ -203,7 +227,8 @@ def main() -> None:
     parser.add_argument("--dev", nargs=argparse.REMAINDER, default=[], help="further flags of `highwater dev`")
     arguments = parser.parse_args()
     names = ["kcat_readme", "kcat_one_partition", "kcat_six_partitions", "kcat_codecs", "confluent_idempotent",
-             "confluent_questions", "confluent_codecs", "rust_quic", "rust_tcp", *(["java_client"] if arguments.java else [])]
+             "confluent_questions", "confluent_times", "confluent_codecs", "rust_quic", "rust_tcp",
+             *(["java_client"] if arguments.java else [])]
     names = arguments.only or names
     with tempfile.TemporaryDirectory(prefix="highwater-clients-") as folder:
         folder = pathlib.Path(folder)

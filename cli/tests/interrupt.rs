@@ -5,7 +5,9 @@
 
 mod cluster;
 
+use std::fs::Metadata;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -166,14 +168,13 @@ fn a_second_interrupt_does_not_wait() {
     assert!(asked_at.elapsed() < PATIENCE);
 }
 
-#[test]
-fn dev_ends_and_leaves_only_its_folder() {
-    let folder = tempfile::tempdir().unwrap();
+/// Starts `dev`, which makes `data` in a folder, and produces lines. Gives its output behind the greeting.
+fn dev_with(folder: &Path, nodes: &str, lines: &[u8]) -> (Child, impl Read + use<>) {
     let mut dev = Command::new(env!("CARGO_BIN_EXE_highwater"))
-        .args(["--json", "dev", "--dir", "data", "--port"])
+        .args(["--json", "dev", "--dir", "data", "--nodes", nodes, "--port"])
         .arg(free_base_port(3).to_string())
-        .current_dir(folder.path())
-        .env("TMPDIR", folder.path())
+        .current_dir(folder)
+        .env("TMPDIR", folder)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -193,9 +194,31 @@ fn dev_ends_and_leaves_only_its_folder() {
         .spawn()
         .unwrap();
     let mut input = produce.stdin.take().unwrap();
-    input.write_all(b"one\ntwo\nthree\n").unwrap();
+    input.write_all(lines).unwrap();
     drop(input);
     assert!(produce.wait().unwrap().success());
+    (dev, stdout)
+}
+
+/// As in `highwater dev | tee`, both of which Ctrl-C reaches. A stop seals large files, a crash does not.
+#[test]
+fn dev_stops_its_nodes_though_nobody_reads_its_totals() {
+    let folder = tempfile::tempdir().unwrap();
+    let lines = format!("{}\n", "x".repeat(1_000)).repeat(16_000);
+    let (dev, stdout) = dev_with(folder.path(), "1", lines.as_bytes());
+    drop(stdout);
+    let output = interrupted(dev);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    let files = std::fs::read_dir(folder.path().join("data/node-0/data/groups/1")).unwrap();
+    let files = files.map(|it| it.unwrap().metadata().unwrap());
+    let largest = files.max_by_key(Metadata::len).unwrap();
+    assert!(largest.permissions().readonly(), "it is not sealed");
+}
+
+#[test]
+fn dev_ends_and_leaves_only_its_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let (dev, mut stdout) = dev_with(folder.path(), "3", b"one\ntwo\nthree\n");
     let output = interrupted(dev);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let log = text(&output.stderr);

@@ -10,7 +10,7 @@ use highwater::setup::{
 };
 use highwater_client::{Admin, Client, StartAt, TopicPartition};
 use indicatif::{DecimalBytes, HumanCount};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::key_value;
 use crate::exit::Failure;
@@ -26,6 +26,9 @@ const MEETING_MAX: Duration = Duration::from_secs(15);
 
 /// How often it is looked whether they have.
 const MEETING_POLL: Duration = Duration::from_millis(20);
+
+/// Something to print, as text and as JSON.
+type Line = (String, Value);
 
 /// Run a cluster in this process: three nodes on loopback, topics made when they are asked for.
 ///
@@ -90,10 +93,13 @@ impl Arguments {
                 }
             };
             // A broken cluster may not answer, and the user wants an end.
-            let told = tell(&started, &bootstrap, printer);
-            let told = tokio::time::timeout(TOTALS_MAX, told).await;
-            nodes::stop(started, failure).await?;
-            told.unwrap_or(Ok(()))
+            let mut lines = Vec::new();
+            let summed = sum_up(&started, &bootstrap, &mut lines);
+            let _ = tokio::time::timeout(TOTALS_MAX, summed).await;
+            // The stop does not wait for a reader, who may be gone or may not read.
+            let stopped = nodes::stop(started, failure).await;
+            let print = |(text, object)| printer.outliving_reader().line(|| text, || object);
+            stopped.and(lines.into_iter().try_for_each(print))
         })
     }
 
@@ -137,11 +143,11 @@ async fn joined(bootstrap: &str) -> Option<usize> {
     Some(cluster.ok()?.brokers.len())
 }
 
-/// Says how far each partition is acknowledged, and what was written and read in this run. What
+/// Finds out how far each partition is acknowledged, and what was written and read in this run. What
 /// the cluster does not tell any more is left out.
-async fn tell(nodes: &[Node], bootstrap: &str, printer: &Printer) -> Result<(), Failure> {
+async fn sum_up(nodes: &[Node], bootstrap: &str, lines: &mut Vec<Line>) {
     if let Ok(client) = Client::builder().bootstrap(bootstrap).tcp().connect().await {
-        tell_ends(&client.admin().leader_wait(Duration::ZERO), printer).await?;
+        find_ends(&client.admin().leader_wait(Duration::ZERO), lines).await;
     }
     let (mut written, mut bytes, mut read) = (0, 0, 0);
     for node in nodes {
@@ -151,20 +157,18 @@ async fn tell(nodes: &[Node], bootstrap: &str, printer: &Printer) -> Result<(), 
             read += counters.fetched_records;
         }
     }
-    printer.line(
-        || {
-            format!(
-                "{} records, {} written; {} records read",
-                HumanCount(written),
-                DecimalBytes(bytes),
-                HumanCount(read)
-            )
-        },
-        || json!({ "event": "ended", "produced": written, "bytes": bytes, "consumed": read }),
-    )
+    lines.push((
+        format!(
+            "{} records, {} written; {} records read",
+            HumanCount(written),
+            DecimalBytes(bytes),
+            HumanCount(read)
+        ),
+        json!({ "event": "ended", "produced": written, "bytes": bytes, "consumed": read }),
+    ));
 }
 
-async fn tell_ends(admin: &Admin, printer: &Printer) -> Result<(), Failure> {
+async fn find_ends(admin: &Admin, lines: &mut Vec<Line>) {
     for topic in admin.list_topics().await.unwrap_or_default() {
         let numbers = topic.partitions.keys();
         let partitions: Vec<_> = numbers
@@ -177,20 +181,17 @@ async fn tell_ends(admin: &Admin, printer: &Printer) -> Result<(), Failure> {
         for (of, end) in partitions.iter().zip(ends) {
             // A partition without records has no last one.
             if let Some(last) = end.ok().and_then(|end| end.0.checked_sub(1)) {
-                printer.line(
-                    || format!("{of}: last offset {last}"),
-                    || {
-                        json!({
-                            "topic": of.topic.as_str(),
-                            "partition": of.partition,
-                            "last_offset": last,
-                        })
-                    },
-                )?;
+                lines.push((
+                    format!("{of}: last offset {last}"),
+                    json!({
+                        "topic": of.topic.as_str(),
+                        "partition": of.partition,
+                        "last_offset": last,
+                    }),
+                ));
             }
         }
     }
-    Ok(())
 }
 
 fn greeting(bootstrap: &str, ca: &Path) -> String {

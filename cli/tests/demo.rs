@@ -126,3 +126,14 @@ fn what_cannot_be_read_is_named() {
         assert!(is_empty(folder.path()));
     }
 }
+
+/// As in `highwater demo | head -1`.
+#[test]
+fn nothing_is_left_when_the_reader_has_gone() {
+    let folder = tempfile::tempdir().unwrap();
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let output = demo(folder.path(), &[]).stdout(writer).output().unwrap();
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    assert!(is_empty(folder.path()));
+}

@@ -71,7 +71,8 @@ impl Arguments {
     /// When a node cannot start, or what is read back is not what was sent.
     pub(crate) fn run(self, printer: &Printer) -> Result<(), Failure> {
         crate::logs::begin("off")?;
-        let printer = *printer;
+        // Else the process would end with its reader, and leave its folder.
+        let printer = printer.outliving_reader();
         interrupt::run(|interrupt| self.demonstrate(interrupt, printer))
     }
 

@@ -59,8 +59,8 @@ impl Raft {
         }
         if progress.is_stalled() {
             match exception {
-                None => self.ask_for_losses(from),
-                // It may keep a copy, but it may as well never answer, and so never free the window.
+                None | Some(BeatException::PromisesLost) => self.ask_for_losses(from),
+                // It may never answer, and so never free the window.
                 Some(_) => self.restart_probe(from),
             }
         }
@@ -335,6 +335,6 @@ impl Raft {
         self.try_rejoin();
         // It may have elected another one since, and forgotten that: a read point that it
         // confirms would be stale.
-        self.promises_lost.then_some(BeatException::Unknown)
+        self.promises_lost.then_some(BeatException::PromisesLost)
     }
 }

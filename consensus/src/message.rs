@@ -159,9 +159,11 @@ pub enum BeatException {
         term: Term,
     },
     /// The answering node does not have the group, or not in this session; said by the driver
-    /// too. Or what it confirms cannot count, since its promises are lost. The row confirms
-    /// nothing, and the follower is not in contact.
+    /// too. The row confirms nothing, and the follower is not in contact.
     Unknown,
+    /// The answering node keeps a copy and answers appends, but its
+    /// [promises are lost](crate::Restored::promises_lost). The row confirms nothing, and the follower is not in contact.
+    PromisesLost,
 }
 
 /// Which of a link's lanes a message should take. Lanes do not keep order among each other.

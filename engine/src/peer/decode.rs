@@ -431,6 +431,7 @@ impl Decoder<'_> {
                 match kind {
                     1 => BeatException::HigherTerm { term },
                     2 => BeatException::Unknown,
+                    3 => BeatException::PromisesLost,
                     unknown => return Err(field("beat exception", unknown)),
                 },
             ));

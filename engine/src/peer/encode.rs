@@ -377,6 +377,7 @@ impl FrameBuilder {
             let (kind, term) = match exception {
                 BeatException::HigherTerm { term } => (1, term.get()),
                 BeatException::Unknown => (2, 0),
+                BeatException::PromisesLost => (3, 0),
             };
             self.headers.put_u8(kind);
             self.headers.put_u32(term);

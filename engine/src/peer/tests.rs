@@ -199,7 +199,10 @@ fn all_sections() -> Vec<Section> {
             round: BeatRound(10),
             of: BeatRound(9),
             is_known: true,
-            exceptions: vec![(1, BeatException::Unknown)],
+            exceptions: vec![
+                (1, BeatException::Unknown),
+                (4, BeatException::PromisesLost),
+            ],
         }),
         Section::BeatAnswers(BeatAnswers {
             to_shard: 1,

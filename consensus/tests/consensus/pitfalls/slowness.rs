@@ -36,6 +36,19 @@ fn f45_chunks_that_stand_in_a_queue_are_taken_and_sent_once() {
     assert_eq!(cluster.count("catch-up"), quick.count("catch-up"));
 }
 
+/// It confirms no beat, like one that is gone. But it answers for what it is sent.
+#[test]
+fn f45_chunks_that_stand_in_a_queue_reach_a_replica_without_promises() {
+    let mut quick = lagging();
+    quick.start_without_promises(3);
+    quick.run_for(1_000);
+    let mut cluster = lagging();
+    cluster.start_without_promises(3);
+    cluster.run_behind_queue(10_000, 3, Lane::Bulk);
+    assert_eq!(cluster.log(3), cluster.log(1));
+    assert_eq!(cluster.count("catch-up"), quick.count("catch-up"));
+}
+
 #[test]
 fn f45_a_base_that_stands_in_a_queue_is_taken() {
     let mut cluster = beyond_n3(10);

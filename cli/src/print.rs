@@ -22,7 +22,7 @@ impl Printer {
         }
     }
 
-    /// For a command whose exit code is a verdict: it goes on to its end when nobody reads.
+    /// For a server, or a command whose exit code is a verdict: it goes on to its end when nobody reads.
     pub(crate) fn outliving_reader(self) -> Self {
         Self {
             outlives_reader: true,

@@ -215,6 +215,50 @@ fn dev_stops_its_nodes_though_nobody_reads_its_totals() {
     assert!(largest.permissions().readonly(), "it is not sealed");
 }
 
+/// Runs a server whose reader has left before its first line, until it has taken a record.
+#[track_caller]
+fn check_serves_unread(server: &mut Command, bootstrap: &str) {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut server = server
+        .stdout(writer)
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut input = tempfile::NamedTempFile::new().unwrap();
+    input.write_all(b"one\n").unwrap();
+    wait_for("a record to be taken", || {
+        assert_eq!(server.try_wait().unwrap(), None, "it has ended");
+        let produced = Command::new(env!("CARGO_BIN_EXE_highwater"))
+            .args(["produce", "lines", "--file"])
+            .arg(input.path())
+            .env("HIGHWATER_BOOTSTRAP", bootstrap)
+            .env_remove("HIGHWATER_CA")
+            .output();
+        produced.unwrap().status.success().then_some(())
+    });
+    assert_eq!(server.try_wait().unwrap(), None, "it has ended");
+    let output = interrupted(server);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+}
+
+/// Its exit code would tell a supervisor that it was meant to end.
+#[test]
+fn a_node_serves_though_nobody_reads_that_it_does() {
+    let cluster = Cluster::init(1, &["topics.auto_create=true"]);
+    check_serves_unread(&mut cluster.nodes()[0].command(), &cluster.bootstrap());
+}
+
+#[test]
+fn dev_serves_though_nobody_reads_its_greeting() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_base_port(1));
+    let mut dev = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    dev.args(["dev", "--nodes", "1", "--port", &port.to_string()])
+        .current_dir(folder.path())
+        .stdin(Stdio::null());
+    check_serves_unread(&mut dev, &format!("127.0.0.1:{port}"));
+}
+
 #[test]
 fn dev_ends_and_leaves_only_its_folder() {
     let folder = tempfile::tempdir().unwrap();

@@ -70,6 +70,7 @@ impl Arguments {
         let port = reserved.as_ref().map_or(self.port, ReservedPorts::base);
         let configs = self.configs(&folders, port)?;
         let ca = self.dir.join(CA_FILE);
+        let printer = printer.outliving_reader();
         interrupt::run(|interrupt| async move {
             let started: Vec<_> = configs
                 .into_iter()
@@ -98,7 +99,7 @@ impl Arguments {
             let _ = tokio::time::timeout(TOTALS_MAX, summed).await;
             // The stop does not wait for a reader, who may be gone or may not read.
             let stopped = nodes::stop(started, failure).await;
-            let print = |(text, object)| printer.outliving_reader().line(|| text, || object);
+            let print = |(text, object)| printer.line(|| text, || object);
             stopped.and(lines.into_iter().try_for_each(print))
         })
     }

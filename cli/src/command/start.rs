@@ -40,7 +40,7 @@ impl Arguments {
         interrupt::run(|interrupt| async move {
             let node = nodes::start(config)?;
             let (id, kafka, metrics) = (node.id(), node.kafka_address(), node.metrics_address());
-            printer.line(
+            printer.outliving_reader().line(
                 || {
                     format!(
                         "node {id} serves Kafka on {kafka} (TCP and QUIC), metrics on {metrics}"

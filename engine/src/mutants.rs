@@ -69,6 +69,8 @@ pub enum Mutant {
     SearchPassesHoles,
     /// There is said to be no record while the one with the largest timestamp is not committed.
     LatestRecordNotAwaited,
+    /// A search by time finds what is appended and not committed.
+    SearchFindsUncommitted,
 }
 
 #[cfg(any(test, feature = "mutants"))]

@@ -67,6 +67,7 @@ found! {
     the_last_log_start_counts: engine LastLogStartCounts Swarm 4,
     a_deposed_leader_searches: engine SearchWithoutReadPoint Swarm 101,
     the_latest_record_is_not_awaited: engine LatestRecordNotAwaited Swarm 4,
+    a_search_finds_what_is_not_committed: engine SearchFindsUncommitted Swarm 4,
     a_write_is_reported_too_early: log AckBeforeWrite Swarm 3,
     a_promise_is_reported_too_early: log AckBeforePromise Swarm 6,
     entries_come_before_their_term: log EntriesBeforeTerm Swarm 12,

@@ -103,8 +103,11 @@ impl Partition {
     }
 
     fn listed_if_committed(&self, found: Option<TimestampOffset>) -> Outcome {
-        let high_watermark = self.positions.high_watermark();
-        self.listed(found.filter(|it| it.offset.max(self.log_start_offset) < high_watermark))
+        let end = match mutant!(SearchFindsUncommitted) {
+            false => self.positions.high_watermark(),
+            true => self.positions.end_offset(),
+        };
+        self.listed(found.filter(|it| it.offset.max(self.log_start_offset) < end))
     }
 
     fn listed(&self, found: Option<TimestampOffset>) -> Outcome {

@@ -313,4 +313,20 @@ mod tests {
         waiting.committed(LogIndex(10), Offset(6), &mut effects);
         assert_eq!(effects.done, [(last, Ok(Outcome::Moved))]);
     }
+
+    #[test]
+    fn searches_that_wait_for_a_commit_are_bounded() {
+        let mut waiting = Waiting::default();
+        let mut effects = Effects::default();
+        let search = |waiting: &mut Waiting, number: usize| {
+            let origin = Origin::Local(Ticket(number as u64));
+            waiting.await_found(LogIndex(7), origin, Outcome::Moved)
+        };
+        (0..WAITING_MAX).for_each(|number| search(&mut waiting, number).unwrap());
+        let refused = search(&mut waiting, WAITING_MAX);
+        assert!(matches!(refused, Err(OpError::Busy(_))), "{refused:?}");
+        waiting.committed(LogIndex(7), Offset(1), &mut effects);
+        assert_eq!(effects.done.len(), WAITING_MAX);
+        assert_eq!(search(&mut waiting, WAITING_MAX), Ok(()));
+    }
 }

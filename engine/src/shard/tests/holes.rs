@@ -14,15 +14,20 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Records in several files, whose times are their offsets, led by node 3; of the others one file each is gone, and what would
 /// mend it does not arrive.
 fn damaged(numbers: &[u32]) -> Cluster {
-    let mut cluster = Cluster::new(3);
-    cluster.elect(3);
+    damaged_among(3, numbers)
+}
+
+/// The same in a cluster of any size, whose last node leads.
+fn damaged_among(nodes: u32, numbers: &[u32]) -> Cluster {
+    let mut cluster = Cluster::new(nodes);
+    cluster.elect(nodes);
     cluster.configure(GroupConfig {
         segment_bytes: 64 << 10,
         ..GroupConfig::default()
     });
     for time in 0..40 {
         let batches = vec![batch_at(time, &"x".repeat(5_000))];
-        produced(cluster.ask(3, Op::Produce(Produce { batches })));
+        produced(cluster.ask(nodes, Op::Produce(Produce { batches })));
     }
     cluster.drop_supplies(true);
     for &number in numbers {
@@ -80,6 +85,18 @@ fn a_leader_whose_log_is_not_whole_leaves_searches_to_the_next() {
     let leader = cluster.run_until_led_by_other(1);
     cluster.run(SECOND);
     assert!((0..40).all(|time| search(&mut cluster, leader, time)));
+}
+
+/// Nobody will fill it, and a consumer has no other way to find where the log goes on.
+#[test]
+fn the_only_replica_searches_past_a_hole() {
+    let mut cluster = damaged_among(1, &[1]);
+    assert!(!serves_all(&mut cluster, 1));
+    let answer = cluster.ask(1, list(OffsetSpec::Timestamp(39)));
+    assert!(
+        matches!(answer, Some(Ok(Outcome::Listed { offset, .. })) if offset == Some(Offset(39))),
+        "{answer:?}"
+    );
 }
 
 #[test]

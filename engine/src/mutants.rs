@@ -71,6 +71,8 @@ pub enum Mutant {
     LatestRecordNotAwaited,
     /// A search by time finds what is appended and not committed.
     SearchFindsUncommitted,
+    /// A leader calls a deletion out of range without making sure that it still is one.
+    DeletionRefusedWithoutReadPoint,
 }
 
 #[cfg(any(test, feature = "mutants"))]

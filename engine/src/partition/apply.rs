@@ -375,6 +375,7 @@ impl Partition {
             }),
             ReadPoint::Search(timestamp) => return self.search(env, origin, timestamp),
             ReadPoint::Beyond(offset) => self.fetched_beyond(offset),
+            ReadPoint::Undeletable(before) => Err(self.out_of_range(before)),
             ReadPoint::EpochEnd(epoch) => self.epoch_end(env, epoch),
             ReadPoint::Refused(error) => Err(OpError::Producer(error)),
         };

@@ -198,9 +198,12 @@ impl Partition {
             env.effects.done.push((origin, Err(self.not_leader())));
         } else if let Err(error) = self.check_offsets_are_known() {
             env.effects.done.push((origin, Err(error)));
-        } else if target > high_watermark {
+        } else if target > high_watermark && mutant!(DeletionRefusedWithoutReadPoint) {
             let error = self.out_of_range(target);
             env.effects.done.push((origin, Err(error)));
+        } else if target > high_watermark {
+            // A successor may have served those records, and nobody asks again after this refusal.
+            self.read_point(env, origin, ReadPoint::Undeletable(target));
         } else {
             // Also if they are gone here: that may be so nowhere else, see `retention`.
             let target = target.max(self.log_start_offset);

@@ -58,6 +58,8 @@ pub(super) enum ReadPoint {
     Search(Option<i64>),
     /// An [`Op::Fetch`] from beyond the log's end.
     Beyond(Offset),
+    /// An [`Op::DeleteRecords`] that reached beyond the high watermark when it came.
+    Undeletable(Offset),
     /// An [`Op::EpochEnd`] that a deposed leader might answer wrongly.
     EpochEnd(LeaderEpoch),
     /// A batch that does not follow its producer's last one here.

@@ -451,6 +451,31 @@ fn deleted_records_are_out_of_range_on_every_replica() {
     assert!(matches!(below, Some(Err(OpError::OffsetOutOfRange { .. }))));
 }
 
+/// Who deletes what it has read would be told that it was never there, and not ask again.
+#[test]
+fn a_deposed_leader_calls_no_deletion_out_of_range() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    produced(cluster.ask(1, produce("a")));
+    cluster.cut(1);
+    let before = Some(Offset(2));
+    let asked = cluster.submit(1, Op::DeleteRecords { before });
+    cluster.run_until(|cluster| cluster.answer(asked).is_some());
+    let answer = cluster.answer(asked);
+    assert!(
+        matches!(answer, Some(Err(OpError::NotLeader { .. }))),
+        "{answer:?}"
+    );
+}
+
+#[test]
+fn planted_a_deposed_leader_refuses_a_deletion() {
+    crate::mutants::is_found(
+        crate::mutants::Mutant::DeletionRefusedWithoutReadPoint,
+        a_deposed_leader_calls_no_deletion_out_of_range,
+    );
+}
+
 #[test]
 fn of_two_deletions_that_commit_together_the_greater_counts() {
     let mut cluster = Cluster::new(3);

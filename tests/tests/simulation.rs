@@ -148,6 +148,8 @@ fn who_has_lost_too_much_refuses_and_does_not_lie() {
     check(&without_stops(Plan::new(303, 3, Profile::Beyond)));
     // A leader has acknowledged a record between two audits, and nobody leads again.
     check(&Plan::new(81, 3, Profile::Beyond));
+    // It would rot in a last write, which only one other replica has.
+    check(&Plan::new(831_391, 3, Profile::Beyond));
     let beyond = |seed| Plan::new(seed, nodes_of_seed(seed), Profile::Beyond);
     let runs = check_all(beyond, 1..31);
     let rot = runs.iter().map(|(_, it)| it.faults.get("bit rot"));

@@ -41,6 +41,13 @@ pub(crate) struct OpenedDisk {
     pub(super) half_removed: u64,
 }
 
+impl OpenedDisk {
+    fn into_groups(self) -> BTreeMap<GroupId, RecoveredGroup> {
+        let groups = self.stores.into_iter().flat_map(|(_, groups)| groups);
+        groups.map(|it| (it.group, it)).collect()
+    }
+}
+
 /// A unit of the journal that a crash has torn was never acted on: it is told, and no damage.
 fn is_damage(alarm: &&Alarm) -> bool {
     alarm.damage != Damage::JournalLast
@@ -195,6 +202,11 @@ impl Disk {
         &self,
         shards: u16,
     ) -> Result<Option<BTreeMap<GroupId, RecoveredGroup>>, OpenError> {
+        let opened = self.open_image(shards)?;
+        Ok(opened.alarms.is_empty().then(|| opened.into_groups()))
+    }
+
+    fn open_image(&self, shards: u16) -> Result<OpenedDisk, OpenError> {
         let mut image = Disk {
             disk: self.disk.fork(),
             faults: Faults::default(),
@@ -207,12 +219,7 @@ impl Disk {
         };
         image.disk.set_capacity(u64::MAX);
         image.disk.power_cut(|_| Keep::Nothing);
-        let opened = image.open(Duration::ZERO, shards)?;
-        if !opened.alarms.is_empty() {
-            return Ok(None);
-        }
-        let groups = opened.stores.into_iter().flat_map(|(_, groups)| groups);
-        Ok(Some(groups.map(|it| (it.group, it)).collect()))
+        image.open(Duration::ZERO, shards)
     }
 
     fn storage(&mut self, now: Duration) -> SimStorage {
@@ -295,7 +302,10 @@ impl Disk {
     }
 
     /// Flips a bit of a file of a group or of the journal, by chance; which one.
-    pub(super) fn rot(&mut self, pick: u64) -> Option<String> {
+    ///
+    /// None that makes a whole write pass for a torn one. With a quorum that lacks that write, this is the
+    /// one triple fault that loses records unnoticed (DESIGN.md section 4).
+    pub(super) fn rot(&mut self, pick: u64, shards: u16) -> Option<String> {
         let mut rng = Rng::with_seed(pick);
         let files = self.disk.files().into_iter();
         let may_rot = |path: &String| path.starts_with("groups/") || path.starts_with("journal/");
@@ -308,7 +318,17 @@ impl Disk {
             false => rng.usize(..written),
         };
         let bit = byte as u64 * 8 + rng.u64(..8);
+        let groups = |disk: &Disk| disk.open_image(shards).map(OpenedDisk::into_groups);
+        let before = groups(self).unwrap_or_default();
         self.disk.flip_bit(&path, bit).ok()?;
+        let seems_torn = |after: &RecoveredGroup| {
+            let before = before.get(&after.group);
+            after.torn.is_some() && before.is_some_and(|it| after.last.index < it.last.index)
+        };
+        if groups(self).unwrap_or_default().values().any(seems_torn) {
+            self.disk.flip_bit(&path, bit).expect("it was just flipped");
+            return None;
+        }
         Some(format!("{path} bit {bit} of {written} bytes"))
     }
 }

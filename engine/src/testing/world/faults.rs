@@ -146,7 +146,8 @@ impl World {
             FaultKind::Rot { node, pick, down } => {
                 self.power_cut(node);
                 if !self.nodes[&node].is_alive() {
-                    let rotten = self.disk(node).rot(pick);
+                    let shards = self.plan.shards_of(node);
+                    let rotten = self.disk(node).rot(pick, shards);
                     self.trace
                         .note(self.now, || format!("{node} rots: {rotten:?}"));
                 }

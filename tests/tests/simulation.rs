@@ -150,6 +150,8 @@ fn who_has_lost_too_much_refuses_and_does_not_lie() {
     check(&Plan::new(81, 3, Profile::Beyond));
     // It would rot in a last write, which only one other replica has.
     check(&Plan::new(831_391, 3, Profile::Beyond));
+    // Both copies of an entry rot. One of those replicas leads in the end, and commits nothing.
+    check(&Plan::new(830_539, 3, Profile::Beyond));
     let beyond = |seed| Plan::new(seed, nodes_of_seed(seed), Profile::Beyond);
     let runs = check_all(beyond, 1..31);
     let rot = runs.iter().map(|(_, it)| it.faults.get("bit rot"));

@@ -12,6 +12,7 @@ use super::audit::AUDIT_BYTES;
 use super::{Asker, World, front};
 use crate::{
     CommittedEntry, CommittedKind, GroupId, LogIndex, NodeId, Op, OpError, OpResult, Outcome,
+    positions,
 };
 
 /// The process in histories that reads replicas.
@@ -262,13 +263,16 @@ impl World {
     }
 
     /// Whether a replica that may lack what others have committed says nothing of it: it does
-    /// not lead, and where its log ends is no claim that nothing is behind it.
+    /// not lead, or cannot commit for a hole, and where its log ends is no claim that nothing is behind it.
     fn refuses_end(&self, node: NodeId, group: GroupId) -> bool {
         let may_lack = self.may_stop() || self.damaged.contains(&node);
         let Some(status) = self.nodes[&node].status(group) else {
             return may_lack;
         };
         let is_behind = status.high_watermark < self.oracle.high_watermark(group);
-        may_lack && is_behind && !status.is_leader
+        let shards = self.nodes[&node].shards.iter();
+        let mut holes = shards.filter_map(|it| it.shard.store().first_hole(group));
+        let is_stuck = holes.any(|it| positions::index_from_log(it) > status.commit_index);
+        may_lack && is_behind && (!status.is_leader || is_stuck)
     }
 }

@@ -23,6 +23,9 @@ const BLOCK: usize = 4_096;
 /// How large a file of the script becomes, in bytes.
 const FILE_BYTES: usize = 64 << 10;
 
+/// How large the disk is, in bytes. A file that says it was larger is not repaired for want of room.
+const DISK_BYTES: u64 = 256 << 20;
+
 /// A salt that is no secret.
 const SALT: u64 = 0x5a17;
 
@@ -43,6 +46,7 @@ static EMPTY: LazyLock<MemoryDisk> = LazyLock::new(|| {
 pub(crate) fn check(data: &[u8]) {
     let mut script = Script::new(data);
     let disk = EMPTY.fork();
+    disk.set_capacity(DISK_BYTES);
     for sequence in 1..=u64::from(script.u8() % 3) {
         let path = format!("groups/{GROUP}/{sequence:010}.log");
         let file = segment(Sequence(sequence), &mut script);

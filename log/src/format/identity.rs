@@ -2,6 +2,7 @@
 
 use super::bytes::{Put, Reader, front_crc_holds, seal_front_crc};
 use super::{BLOCK, BLOCK_MAX, FormatFault, check_version};
+use crate::config::SEGMENT_BYTES_MAX;
 use crate::ids::{ClusterId, GroupId, Incarnation, Sequence};
 
 /// The version of identity blocks that this program writes.
@@ -11,6 +12,9 @@ const MAGIC: [u8; 4] = *b"HWSG";
 
 /// The flag of a file that was recycled.
 const RECYCLED: u16 = 1;
+
+/// No file is made longer, in bytes. A repair's copy may have twice what it has to hold.
+const SIZE_MAX: u64 = 4 * SEGMENT_BYTES_MAX;
 
 /// Whose file it is, and which.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +31,7 @@ pub struct FileIdentity {
     pub sequence: Sequence,
     /// What marks its frames.
     pub salt: u64,
-    /// The length that it was made with, in bytes. It may have grown since.
+    /// The length that it was made with, in bytes: at most 64 GiB. It may have grown since.
     pub size: u64,
     /// Whether it was another file before: behind what was written into it lie that one's bytes
     /// instead of zeros, under another salt.
@@ -75,6 +79,10 @@ impl FileIdentity {
             return Err(FormatFault::Bad);
         }
         check_version(u16::from_le_bytes([bytes[8], bytes[9]]), IDENTITY_VERSION)?;
+        // A repair would ask the disk for as much.
+        if claimed.size > SIZE_MAX {
+            return Err(FormatFault::Bad);
+        }
         Ok(claimed)
     }
 
@@ -156,6 +164,13 @@ mod tests {
                 "byte {at}"
             );
         }
+    }
+
+    #[test]
+    fn a_size_that_no_file_is_made_with_is_bad() {
+        let decoded = |size| FileIdentity::decode(&FileIdentity { size, ..sample() }.encode());
+        assert_eq!(decoded(SIZE_MAX).map(|it| it.size), Ok(64 << 30));
+        assert_eq!(decoded(SIZE_MAX + 1), Err(FormatFault::Bad));
     }
 
     #[test]

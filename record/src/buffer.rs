@@ -333,18 +333,18 @@ impl BufferMut {
     /// # Panics
     ///
     /// If they do not fit.
-    pub fn extend_summed(&mut self, mut bytes: &[u8]) {
+    pub fn extend_summed(&mut self, bytes: &[u8]) {
         if self.origin != 0 || self.capacity() < COLD_BYTES_MIN || bytes.len() < PIECE_BYTES {
             self.extend_from_slice(bytes);
             return self.sum_written();
         }
         self.sum_written();
         self.sum_up_to(self.end);
-        while !bytes.is_empty() {
-            let part;
-            (part, bytes) = bytes.split_at(bytes.len().min(self.piece_end() - self.end));
-            let before = self.open_sum;
-            let sum = caches::copy_past_summed(&mut self.spare_mut()[..part.len()], part, before);
+        let (first, later) = bytes.split_at(self.piece_end() - self.end);
+        let parts = std::iter::once(first).chain(later.chunks(PIECE_BYTES));
+        let before = self.open_sum;
+        let sums = caches::copy_past_summed(self.spare_mut(), parts.clone(), before);
+        for (part, sum) in parts.zip(sums) {
             self.end += part.len();
             self.note_sum(self.end, sum);
         }

@@ -24,18 +24,46 @@ pub(crate) fn prefetch(bytes: &[u8], at: usize) {
 ///
 /// If the two differ in length.
 pub(super) fn copy_past(to: &mut [u8], from: &[u8]) {
+    let _fence = Fence;
     // The sum costs nothing, so there is no second loop without it.
-    if processor::copy_past_summed(to, from, 0).is_none() {
+    // SAFETY: `to` is ours until the fence, and touched again only if nothing was copied.
+    if unsafe { processor::copy_past_summed(to, from, 0) }.is_none() {
         to.copy_from_slice(from);
     }
 }
 
-/// The same. Gives the CRC-32C of what `crc` is that of, and `from` behind it.
-pub(super) fn copy_past_summed(to: &mut [u8], from: &[u8], crc: u32) -> u32 {
-    processor::copy_past_summed(to, from, crc).unwrap_or_else(|| {
-        to.copy_from_slice(from);
-        crc32c_append(crc, from)
-    })
+/// The same of `parts`, one behind the other from the beginning of `to`. Gives the CRC-32C of each; that of the first
+/// goes on from `crc`.
+///
+/// # Panics
+///
+/// If they do not fit.
+pub(super) fn copy_past_summed<'a>(
+    mut to: &mut [u8],
+    parts: impl Iterator<Item = &'a [u8]>,
+    mut crc: u32,
+) -> Vec<u32> {
+    // One for all: it waits for main memory, about as long as a copy of 4 KiB takes.
+    let _fence = Fence;
+    let sums = parts.map(|from| {
+        let to = to.split_off_mut(..from.len()).expect("the parts fit");
+        let crc = std::mem::take(&mut crc);
+        // SAFETY: as above, and no two parts have a byte in common.
+        unsafe { processor::copy_past_summed(to, from, crc) }.unwrap_or_else(|| {
+            to.copy_from_slice(from);
+            crc32c_append(crc, from)
+        })
+    });
+    sums.collect()
+}
+
+/// Stores past the caches are not ordered with others until this is dropped, which a panic does, too.
+struct Fence;
+
+impl Drop for Fence {
+    fn drop(&mut self) {
+        processor::fence();
+    }
 }
 
 #[cfg(all(target_arch = "x86_64", not(miri)))]
@@ -67,15 +95,23 @@ mod processor {
         unsafe { _mm_prefetch::<_MM_HINT_T0>(address.cast()) };
     }
 
-    /// Does nothing and gives nothing on processors without SSE 4.2.
-    pub(super) fn copy_past_summed(to: &mut [u8], from: &[u8], crc: u32) -> Option<u32> {
-        // From AMD's Zen 3 and Intel's Ice Lake on.
-        by_strides(to, from, crc).or_else(|| by_lines(to, from, crc))
+    pub(super) fn fence() {
+        // SAFETY: it takes SSE, which every x86-64 has.
+        unsafe { _mm_sfence() };
     }
 
-    fn by_strides(to: &mut [u8], from: &[u8], crc: u32) -> Option<u32> {
-        // SAFETY: the processor has just said that it has what the function takes.
-        is_supported().then(|| unsafe { copy_by_strides(to, from, crc) })
+    /// Does nothing and gives nothing on processors without SSE 4.2.
+    ///
+    /// # Safety
+    ///
+    /// If it has copied, nothing may touch `to` before this thread has called [`fence`].
+    pub(super) unsafe fn copy_past_summed(to: &mut [u8], from: &[u8], crc: u32) -> Option<u32> {
+        // From AMD's Zen 3 and Intel's Ice Lake on.
+        match is_supported() {
+            // SAFETY: the processor has just said that it has what the function takes, and the fence is the caller's.
+            true => Some(unsafe { copy_by_strides(to, from, crc) }),
+            false => by_lines(to, from, crc),
+        }
     }
 
     pub(super) fn by_lines(to: &mut [u8], from: &[u8], crc: u32) -> Option<u32> {
@@ -116,8 +152,12 @@ mod processor {
     }
 
     /// Main memory takes lines no faster than they are summed, so the sum costs nothing here.
+    ///
+    /// # Safety
+    ///
+    /// As for [`copy_past_summed`].
     #[target_feature(enable = "avx2,vpclmulqdq")]
-    fn copy_by_strides(to: &mut [u8], from: &[u8], crc: u32) -> u32 {
+    unsafe fn copy_by_strides(to: &mut [u8], from: &[u8], crc: u32) -> u32 {
         assert_eq!(to.len(), from.len(), "a copy is as long as its original");
         // SAFETY: any bytes are a `Stride`, which has no padding, and the other way round.
         let (head, strides, tail) = unsafe { to.align_to_mut::<Stride>() };
@@ -129,15 +169,12 @@ mod processor {
         let copied = strides.map(|(stride, from)| {
             let lanes = load(from);
             for (to, bytes) in stride.0.iter_mut().zip(&lanes) {
-                // SAFETY: `to` is aligned and ours alone. Such stores are not ordered with others, so
-                // nothing may touch it before the fence, and nothing does.
+                // SAFETY: `to` is aligned and ours alone, and the caller lets nothing touch it before the fence.
                 unsafe { _mm256_stream_si256(to, *bytes) };
             }
             lanes
         });
-        let crc = !divide(fold(divide(!crc, from_head), copied), from_tail);
-        _mm_sfence();
-        crc
+        !divide(fold(divide(!crc, from_head), copied), from_tail)
     }
 }
 
@@ -145,7 +182,12 @@ mod processor {
 mod processor {
     pub(super) const fn prefetch(_address: *const u8) {}
 
-    pub(super) const fn copy_past_summed(_: &mut [u8], _: &[u8], _: u32) -> Option<u32> {
+    pub(super) const fn fence() {}
+
+    /// # Safety
+    ///
+    /// Nothing is asked for here.
+    pub(super) const unsafe fn copy_past_summed(_: &mut [u8], _: &[u8], _: u32) -> Option<u32> {
         None
     }
 }
@@ -173,7 +215,21 @@ mod tests {
 
     #[test]
     fn a_copy_that_sums_goes_on_with_the_sum_of_what_is_before_it() {
-        check_sums(|to, from, crc| Some(copy_past_summed(to, from, crc)));
+        check_sums(|to, from, crc| copy_past_summed(to, [from].into_iter(), crc).pop());
+    }
+
+    #[test]
+    fn parts_lie_one_behind_the_other_and_each_has_its_own_sum() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let bytes: Vec<u8> = (0..1_000).map(|_| rng.u8(..)).collect();
+        let (before, from) = bytes.split_at(100);
+        let mut memory = [0; 900];
+        let sums = copy_past_summed(&mut memory, from.chunks(400), crc32c(before));
+        assert_eq!(memory, from);
+        assert_eq!(
+            sums,
+            [0..500, 500..900, 900..1_000].map(|part| crc32c(&bytes[part]))
+        );
     }
 
     #[test]

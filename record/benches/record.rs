@@ -151,6 +151,18 @@ fn cold(criterion: &mut Criterion) {
         frame.extend_from_slice(packet);
         frame.sum_written();
     });
+    // So does each batch of a producer that has many under way.
+    for value_bytes in [100, 1024, 16 << 10] {
+        let values = values(value_bytes, PACKETS * packet.len());
+        let batch = || build(Compression::None, &values);
+        let mut batches: VecDeque<_> = (0..FRAMES).map(|_| batch()).collect();
+        group.bench_function(BenchmarkId::new("build", value_bytes), |bencher| {
+            bencher.iter(|| {
+                batches.pop_front();
+                batches.push_back(batch());
+            });
+        });
+    }
     group.finish();
 }
 

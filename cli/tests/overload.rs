@@ -234,18 +234,19 @@ fn connect(address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Consumers that never read, and how often each asks.
+/// Consumers that never read, at first, and how often each asks in a round.
 const DEAF: usize = 20;
 const QUESTIONS: u64 = 40;
 
+/// With so much in use reads are about to end, and the tail cache gives way.
+const SCARCE_BYTES: u64 = 36 << 20;
+
 /// Asks for much, at places all over the topic.
-fn ask_for_much(address: SocketAddr) -> TcpStream {
-    let mut stream = connect(address);
+fn ask_for_much(stream: &mut TcpStream) {
     for offset in 0..QUESTIONS {
         let request = fetch(offset, 50 << 20);
         stream.write_all(&frame(&request)).unwrap();
     }
-    stream
 }
 
 #[test]
@@ -253,12 +254,20 @@ fn f75_consumers_that_never_read_stop_nobody() {
     let scene = Scene::set(80);
     let address = scene.victim().kafka();
     let deaf = scene.suffers("consumers that never read", || {
-        let deaf: Vec<_> = (0..DEAF).map(|_| ask_for_much(address)).collect();
+        let mut deaf: Vec<_> = (0..DEAF).map(|_| connect(address)).collect();
+        let mut used = 0;
+        // One round is not enough: what is asked while the first reads have all the memory is answered
+        // empty, and sockets take megabytes of the rest. A newcomer is heard when no other is any more.
         wait_for("them to hold what they may", || {
-            let used = scene.victim().metric("memory_used_bytes");
-            (used > scene.memory_used + (24 << 20)).then_some(())
+            deaf.iter_mut().for_each(ask_for_much);
+            deaf.push(connect(address));
+            scene.good_client_goes_on();
+            let before = used;
+            used = scene.victim().metric("memory_used_bytes");
+            (SCARCE_BYTES..before + (1 << 20))
+                .contains(&used)
+                .then_some(())
         });
-        scene.good_client_goes_on();
         scene.large_request_is_taken();
         deaf
     });

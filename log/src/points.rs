@@ -190,6 +190,14 @@ impl Points {
         (before.index.next() == next).then_some((before.index, before.position..end))
     }
 
+    /// What lies between the points on both sides of an entry, of a file whose frames lie in `all`.
+    pub(crate) fn around(&self, index: LogIndex, all: Range<u64>) -> Range<u64> {
+        let count = self.points.partition_point(|it| it.index <= index);
+        let (before, behind) = self.points.split_at(count);
+        let start = before.last().map_or(all.start, |it| it.position);
+        start..behind.first().map_or(all.end, |it| it.position)
+    }
+
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<&Point> {
         let count = self.points.partition_point(holds);
         self.points[..count].last()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::damage::{What, parts};
 use crate::common::{GROUP, HALF_BYTES, Node, check_body, config, format, open_store_with};
-use highwater_log::storage::{MemoryDisk, MemoryStorage};
+use highwater_log::storage::{MemoryDisk, MemoryStorage, Storage};
 use highwater_log::{
     Directory, Entry, EntryKind, Event, Expected, GroupConfig, GroupId, Read, ReadError,
     StoreConfig, Term, Ticket,
@@ -388,4 +388,31 @@ fn consumers_that_meet_and_go_back_get_what_they_ask_for() {
         }
         assert!(scene.reads_ahead() > 0, "seed {seed}");
     }
+}
+
+#[test]
+fn what_a_read_takes_of_the_pool_is_known_beforehand() {
+    let (mut direct, mut mapped) = (0, 0);
+    for seed in 0..10 {
+        let (mut scene, all) = motley(&mut fastrand::Rng::with_seed(seed));
+        // Backwards, so that nothing is read ahead.
+        for entry in all.iter().rev().filter(|it| it.kind == EntryKind::Data) {
+            let known = scene.node.store.bytes_to_read(GROUP, entry.base_offset);
+            let before = scene.node.store.storage().counters().bytes_read;
+            scene.node.fetch(GROUP, entry.base_offset, 1).unwrap();
+            let read = scene.node.store.storage().counters().bytes_read - before;
+            if known == 0 {
+                assert_eq!(read, 0, "seed {seed}");
+                mapped += 1;
+            } else {
+                let likely = entry.body.len()..256 << 10;
+                assert!(likely.contains(&known), "seed {seed}: {known}");
+                // What lies before the entry may take reads of its own, which are let go. All are of whole blocks.
+                let most = 2 * known as u64 + 6 * 4096;
+                assert!((1..=most).contains(&read), "seed {seed}: {read}, {known}");
+                direct += 1;
+            }
+        }
+    }
+    assert!(direct > 0 && mapped > 0);
 }

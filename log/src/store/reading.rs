@@ -146,6 +146,24 @@ impl<S: Storage> Store<S> {
         self.read_entries(group, wanted, ticket, Begin::InTurn)
     }
 
+    /// How many bytes may come into the pool for the entry that holds an offset, if it has to be read from its file,
+    /// however few are asked for: the entry is read whole, and so are small neighbours. 0 if no file holds it, or one
+    /// that is always mapped.
+    #[must_use]
+    pub fn bytes_to_read(&self, group: GroupId, offset: Offset) -> usize {
+        let Ok(index) = self.index_of_offset(group, offset) else {
+            return 0;
+        };
+        let segment = self.groups[&group].segment_of(index);
+        let Some(segment) = segment.filter(|it| !self.is_always_mapped(it)) else {
+            return 0;
+        };
+        let end = segment.written_end;
+        let around = segment.points.around(index, segment.first_frame..end);
+        let least = to_usize(end.saturating_sub(around.start)).min(READ_BYTES_MIN);
+        to_usize(around.end.saturating_sub(around.start)).max(least)
+    }
+
     fn wanted_at(
         &self,
         group: GroupId,

@@ -30,20 +30,29 @@ impl AsRef<[u8]> for MappedFile {
 impl<S: Storage> Store<S> {
     /// Whether a read that begins now is to go through a mapping. Either way it counts against what is due.
     pub(super) fn choose_mapping(&mut self, job: &ReadJob) -> bool {
-        let (map_sealed, beside_writes) = (self.config.map_sealed, self.writes_go_on());
-        // Its name is about to be another file's, which need not be sealed.
-        let is_being_repaired = self.is_being_repaired(job.group, job.sequence);
-        let segment = self.segment_of_job(job);
+        let beside_writes = self.writes_go_on();
+        let segment = self.groups[&job.group].segment(job.sequence);
         let segment = segment.expect("the read begins in this file");
-        if !map_sealed || is_being_repaired || segment.state != SegmentState::Sealed {
+        if !self.may_map(segment) {
             return false;
         }
-        if segment.written_end < LARGE_FILE_BYTES {
+        if self.is_always_mapped(segment) {
             return true;
         }
+        let segment = self.segment_of_job(job).expect("it was just found");
         let is_due = beside_writes && segment.reads.direct_due > 0;
         segment.reads.direct_due = segment.reads.direct_due.saturating_sub(u64_of(job.len));
         !is_due && !job.is_first(segment)
+    }
+
+    fn may_map(&self, segment: &Segment) -> bool {
+        // Its name is about to be another file's, which need not be sealed.
+        let is_being_repaired = self.is_being_repaired(segment.group, segment.sequence);
+        self.config.map_sealed && !is_being_repaired && segment.state == SegmentState::Sealed
+    }
+
+    pub(super) fn is_always_mapped(&self, segment: &Segment) -> bool {
+        segment.written_end < LARGE_FILE_BYTES && self.may_map(segment)
     }
 
     /// Whether the disk is asked for a mapping of this file.

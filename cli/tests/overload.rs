@@ -238,19 +238,29 @@ fn connect(address: SocketAddr) -> TcpStream {
 const DEAF: usize = 20;
 const QUESTIONS: u64 = 40;
 
-/// With so much in use reads are about to end, and the tail cache gives way.
+/// With so much in use the tail cache gives way. Reads end at 40 MiB, and requests at 56.
 const SCARCE_BYTES: u64 = 36 << 20;
+const HELD_BYTES_MAX: u64 = 48 << 20;
 
-/// Asks for much, at places all over the topic.
-fn ask_for_much(stream: &mut TcpStream) {
+/// Asks at places all over the topic.
+fn ask_all_over(stream: &mut TcpStream, max_bytes: i32) {
     for offset in 0..QUESTIONS {
-        let request = fetch(offset, 50 << 20);
-        stream.write_all(&frame(&request)).unwrap();
+        stream.write_all(&frame(&fetch(offset, max_bytes))).unwrap();
     }
 }
 
 #[test]
 fn f75_consumers_that_never_read_stop_nobody() {
+    deaf_consumers_ask_for(50 << 20);
+}
+
+/// They get a batch of a megabyte all the same (KIP-74).
+#[test]
+fn f75_nor_do_those_that_ask_for_a_byte() {
+    deaf_consumers_ask_for(1);
+}
+
+fn deaf_consumers_ask_for(max_bytes: i32) {
     let scene = Scene::set(80);
     let address = scene.victim().kafka();
     let deaf = scene.suffers("consumers that never read", || {
@@ -259,7 +269,7 @@ fn f75_consumers_that_never_read_stop_nobody() {
         // One round is not enough: what is asked while the first reads have all the memory is answered
         // empty, and sockets take megabytes of the rest. A newcomer is heard when no other is any more.
         wait_for("them to hold what they may", || {
-            deaf.iter_mut().for_each(ask_for_much);
+            deaf.iter_mut().for_each(|it| ask_all_over(it, max_bytes));
             deaf.push(connect(address));
             scene.good_client_goes_on();
             let before = used;
@@ -268,6 +278,7 @@ fn f75_consumers_that_never_read_stop_nobody() {
                 .contains(&used)
                 .then_some(())
         });
+        assert!(used <= HELD_BYTES_MAX, "{used} bytes are held");
         scene.large_request_is_taken();
         deaf
     });

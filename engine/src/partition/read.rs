@@ -208,9 +208,11 @@ impl Partition {
                     }
                 }
                 Ok(Read::Pending) => {
+                    // Who has room for a byte is brought a whole batch all the same.
+                    let bytes = room.max(env.store.bytes_to_read(self.group, gather.next_offset));
                     // Once for the buffer that the disk will fill, which is not there yet, and once
                     // while both count.
-                    gather.promised = env.pool.budget().charge(2 * room).ok();
+                    gather.promised = env.pool.budget().charge(2 * bytes).ok();
                     self.pending
                         .reads
                         .insert(ticket.0, PendingRead::Fetch(gather));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_consensus::LogIndex;
 use highwater_record::{Buffer, Offset};
 
-use super::cluster::{Cluster, batch};
+use super::cluster::{CACHE_IDLE, Cluster, batch};
 use super::{SECOND, fetch, list, produce};
 use crate::ops::{Fetch, Fetched, OffsetSpec, Op, OpError, Outcome, ReadFrom};
 
@@ -149,6 +149,31 @@ fn f75_many_small_batches_are_charged_while_they_are_held() {
     // As an answer does, which has copied the small ones.
     held.spans.truncate(1);
     assert_eq!(cluster.memory_used(1), before);
+}
+
+/// The first batch comes whatever its size (KIP-74).
+#[test]
+fn f75_reads_under_way_count_for_their_batches_however_little_was_asked() {
+    const LARGE: usize = 500_000;
+    // The sizes of a partition's batches, and which of them is wanted.
+    let cases: [(&[usize], u64); 3] = [
+        (&[LARGE, LARGE], 0),
+        (&[100, LARGE, 100], 1),
+        (&[100, LARGE], 1),
+    ];
+    for (sizes, offset) in cases {
+        let mut cluster = Cluster::new(1);
+        for &size in sizes {
+            cluster.ask(1, produce(&"v".repeat(size)));
+        }
+        // After a start the file would be sealed, and its mapping costs no memory.
+        cluster.run(2 * CACHE_IDLE);
+        let before = cluster.report(1).log.cache_misses;
+        cluster.submit_together(1, (0..200).map(|_| fetch_of(offset, 1, true)));
+        let reads = cluster.report(1).log.cache_misses - before;
+        // Reads end at 40 MiB, and one that is under way counts twice.
+        assert!((40..=42).contains(&reads), "{sizes:?}: {reads}");
+    }
 }
 
 #[test]

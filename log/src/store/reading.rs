@@ -146,9 +146,9 @@ impl<S: Storage> Store<S> {
         self.read_entries(group, wanted, ticket, Begin::InTurn)
     }
 
-    /// How many bytes may come into the pool for the entry that holds an offset, if it has to be read from its file,
-    /// however few are asked for: the entry is read whole, and so are small neighbours. 0 if no file holds it, or one
-    /// that is always mapped.
+    /// How many bytes of its file the entry that holds an offset may keep in the pool once it is read, however few
+    /// were asked for: it is read whole, and so are small neighbours. The disk's blocks and the pool's sizes round
+    /// that up. 0 if no file holds it, or one that is always mapped.
     #[must_use]
     pub fn bytes_to_read(&self, group: GroupId, offset: Offset) -> usize {
         let Ok(index) = self.index_of_offset(group, offset) else {

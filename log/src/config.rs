@@ -63,7 +63,7 @@ pub struct StoreConfig {
     /// or the store stands still, in bytes, beside four times what is written.
     pub replay_bytes_per_second: u64,
     /// How many bytes are read ahead of all who [read in turn](crate::Store::read_in_turn), together; 0: none. Each
-    /// counts for three times what it asks for, and 192 KiB at least, though it may hold three entries of any size.
+    /// counts for three times what it asks for or [what an entry takes](crate::Store::bytes_to_read), and 192 KiB at least.
     /// Nothing is read ahead while half of the pool's budget is in use.
     pub read_ahead_bytes: usize,
     /// Mappings and open files kept at most for reads, each. A mapping of 16 MiB or more holds a descriptor, too.

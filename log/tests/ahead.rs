@@ -234,7 +234,7 @@ fn reads_ahead_grow_with_what_is_asked_as_far_as_there_is_room() {
         scene.read_up_to(3);
         [3, 4].map(|it| scene.fetch_three(it))
     };
-    assert_eq!([3 * BYTES, 12 * BYTES].map(given_with), [[1, 1], [1, 3]]);
+    assert_eq!([4 * BYTES, 12 * BYTES].map(given_with), [[1, 1], [1, 3]]);
 }
 
 #[test]
@@ -335,8 +335,9 @@ fn memory_that_is_short_is_left_to_others() {
 
 #[test]
 fn no_more_is_read_ahead_than_there_may_be() {
+    // Each asks for a byte, and would be brought whole entries.
     let mut scene = Scene::with(StoreConfig {
-        read_ahead_bytes: 2 * 3 * (64 << 10),
+        read_ahead_bytes: 2 * 3 * (BYTES + 4096),
         ..without_cache()
     });
     let readers = [3, 13, 23];
@@ -344,6 +345,33 @@ fn no_more_is_read_ahead_than_there_may_be() {
         scene.is_at_hand(index);
     }
     assert_eq!(readers.map(|it| scene.is_at_hand(it)), [true, true, false]);
+}
+
+#[test]
+fn entries_that_grow_on_the_way_are_not_read_ahead_beyond_that() {
+    let mut scene = Scene::with(StoreConfig {
+        read_ahead_bytes: 3 * 3 * BYTES,
+        ..without_cache()
+    });
+    for bytes in [2 * BYTES, 4 * BYTES, BYTES] {
+        scene.node.append_sized(GROUP, 1, bytes);
+        scene.node.settle();
+    }
+    let waited: Vec<u64> = (35..=42).filter(|&it| !scene.is_at_hand(it)).collect();
+    assert_eq!(waited, [35, 36, 42]);
+}
+
+#[test]
+fn an_entry_that_would_pass_half_of_the_budget_is_not_read_ahead() {
+    let reads_ahead_with = |left| {
+        let mut scene = Scene::new();
+        let others = MEMORY / 2 - scene.budget.used() - left;
+        let _others = scene.budget.charge(others).unwrap();
+        scene.is_at_hand(1);
+        scene.is_at_hand(2);
+        scene.reads_ahead()
+    };
+    assert_eq!([BYTES - 1, 2 * BYTES].map(reads_ahead_with), [0, 1]);
 }
 
 /// Entries of all sizes, some of them without offsets.

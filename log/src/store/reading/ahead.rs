@@ -61,7 +61,8 @@ struct Stream {
     end: Offset,
     /// Behind all that it has given to anybody.
     given: Offset,
-    /// How much it reads at a time, in bytes: the most that was asked for, since less may be the rest of a fetch.
+    /// How much it reads at a time, in bytes: the most that was asked for, since less may be the rest of a fetch, or
+    /// that an entry has taken.
     step: usize,
     /// How many reads it may hold: one, until its reader has shown that the guess was right.
     depth: usize,
@@ -199,7 +200,9 @@ impl<S: Storage> Store<S> {
     /// Has a stream read on, if it may. It ends if it has nothing, and nothing is to come.
     fn read_on(&mut self, at: usize) {
         if let Some((job, promised)) = self.next_read(&self.streams.all[at]) {
-            self.streams.all[at].reading = Some(Reading {
+            let stream = &mut self.streams.all[at];
+            stream.step = promised.bytes();
+            stream.reading = Some(Reading {
                 waiter: None,
                 _promised: promised,
             });
@@ -210,19 +213,24 @@ impl<S: Storage> Store<S> {
         }
     }
 
+    /// What a stream is to read now, and the memory for its step, which has grown if the next entry is larger.
     fn next_read(&self, stream: &Stream) -> Option<(ReadJob, Charge)> {
-        let budget = self.pool.budget();
-        let has_room = budget.used() + stream.step <= sixteenths(budget, READS_UP_TO);
-        if stream.reading.is_some() || stream.found.len() >= stream.depth || !has_room {
+        if stream.reading.is_some() || stream.found.len() >= stream.depth {
             return None;
         }
-        let wanted = self.wanted_at(stream.group, stream.end, stream.step).ok()?;
+        let step = self.bytes_to_read(stream.group, stream.end);
+        let (step, budget) = (step.max(stream.step), self.pool.budget());
+        let may_grow = step - stream.step <= self.streams.room(self.config.read_ahead_bytes);
+        if !may_grow || budget.used() + step > sixteenths(budget, READS_UP_TO) {
+            return None;
+        }
+        let wanted = self.wanted_at(stream.group, stream.end, step).ok()?;
         if self.groups[&stream.group].cache.get(wanted.from).is_some() {
             return None;
         }
         let asker = Asker::Stream(stream.id);
         let job = self.job_for(stream.group, wanted, asker, Begin::InTurn);
-        Some((job.ok()?, budget.charge(stream.step).ok()?))
+        Some((job.ok()?, budget.charge(step).ok()?))
     }
 }
 

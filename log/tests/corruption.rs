@@ -129,6 +129,7 @@ fn a_thousand_random_bits_are_each_reported_and_none_is_served() {
 /// That the thousand bits would find a footer that is believed unseen.
 #[cfg(feature = "mutants")]
 #[test]
+#[ignore = "tests the tests: `.ci/run` does it"]
 fn planted_footers_are_not_checked() {
     use highwater_log::mutants::{Mutant, plant};
     let flips = Cell::new(0);

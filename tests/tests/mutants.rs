@@ -1,7 +1,7 @@
 //! Each bug that can be planted in the engine, and many of those of the log, are found by the
 //! simulator.
 //!
-//!     cargo test -p highwater-tests --features mutants --test mutants -- --nocapture
+//!     cargo test --workspace --test mutants -- --nocapture
 
 use std::iter;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -37,6 +37,7 @@ fn is_found(mutant: Mutant) {
 macro_rules! found {
     ($($test:ident: $mutant:ident,)*) => {
         $(#[test]
+        #[ignore = "tests the tests: `.ci/run` does it"]
         fn $test() {
             is_found(Mutant::$mutant);
         })*

@@ -16,7 +16,9 @@ use cluster::{
     wait_for, watch_memory,
 };
 use highwater_client::{NewTopic, Record, TopicName, blocking};
-use highwater_protocol::messages::StrBytes;
+use highwater_protocol::messages::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, StrBytes,
+};
 use highwater_protocol::{
     Acks, Call, ErrorCode, FetchPartition, FetchRequest, FetchTopic, LENGTH_BYTES,
     ProducePartition, ProduceRequest, ProduceTopic, RequestHeader,
@@ -313,6 +315,43 @@ fn f80_the_cache_gives_way_before_consumers_get_nothing() {
         stream
     });
     wait_for("the consumer", || is_read_from_disk().then_some(()));
+}
+
+/// A group that begins at a time: each of its consumers has a batch of a megabyte looked into.
+#[test]
+fn f75_a_crowd_that_searches_by_time_is_told_the_very_record() {
+    let _alone = alone();
+    let mut cluster = Cluster::init(1, &OPTIONS);
+    cluster.start_all();
+    let big = cluster.create_topic("big", 1, &[]);
+    fill(&cluster, &big, 1);
+    let address = cluster.nodes()[0].kafka();
+    let mut builder = RecordBatchBuilder::new(Compression::None, 1 << 30);
+    let value = noise(500_000);
+    for time in [2_000, 3_000] {
+        builder.append(time, None, Some(&value), &[]).unwrap();
+    }
+    let request = frame(&produce("big", builder.seal().unwrap().into()));
+    let mut producer = connect(address);
+    producer.write_all(&request).unwrap();
+    read_answer::<ProduceRequest<Bytes>>(&mut producer);
+
+    let partition = ListOffsetsPartition::default().with_timestamp(3_000);
+    let topic = ListOffsetsTopic::default()
+        .with_name(text("big").into())
+        .with_partitions(vec![partition]);
+    let search = frame(&ListOffsetsRequest::default().with_topics(vec![topic])).repeat(5);
+    let mut crowd: Vec<_> = (0..200).map(|_| connect(address)).collect();
+    for stream in &mut crowd {
+        stream.write_all(&search).unwrap();
+    }
+    for stream in &mut crowd {
+        for _ in 0..5 {
+            let answer = read_answer::<ListOffsetsRequest>(stream);
+            let found = &answer.topics[0].partitions[0];
+            assert_eq!((found.error_code, found.offset), (0, 2));
+        }
+    }
 }
 
 /// As many as would have taken the whole budget, had each been given 64 KiB on its word.

@@ -5,7 +5,8 @@
 //! of them, and the memory for reads goes to whoever asks at a lucky moment. So a turn of the shard serves a few, and
 //! the others wait here, in order. They have read nothing yet, and so get all that has come meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::iter;
 use std::time::Duration;
 
 use highwater_record::Budget;
@@ -35,6 +36,13 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Who has waited so long waits for no pause: better an empty answer than a client that gives the node up.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
+/// How many partitions are searched by time at once, for all requests together. Each may read a batch from the disk,
+/// and some hundred of those are all the memory that a node has.
+pub(super) const SEARCHES_MAX: usize = 16;
+
+/// A search that takes longer keeps no other waiting: its leader may be cut off.
+pub(super) const SEARCH_PATIENCE: Duration = Duration::from_secs(1);
+
 /// Where a request waits. No line waits for another, so that what is cheap is not behind what is dear.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Line {
@@ -46,15 +54,31 @@ pub(crate) enum Line {
     Narrow,
     /// About many; and answers of thousands of batches, which polls have gathered.
     Wide,
+    /// Searches by time, in up to [`SEARCHES_MAX`] partitions. Who has more lines up again.
+    Search,
 }
 
 impl Line {
-    const ALL: [Line; 4] = [Line::AtTail, Line::Behind, Line::Narrow, Line::Wide];
+    const ALL: [Line; 5] = [
+        Line::AtTail,
+        Line::Behind,
+        Line::Narrow,
+        Line::Wide,
+        Line::Search,
+    ];
 
     pub(super) fn of_question(partitions: usize) -> Line {
         match partitions < TURN_WORK {
             true => Line::Narrow,
             false => Line::Wide,
+        }
+    }
+
+    /// Of a request, beside that of its partitions.
+    fn work(self) -> usize {
+        match self {
+            Line::Behind => BEHIND_WORK,
+            Line::AtTail | Line::Narrow | Line::Wide | Line::Search => REQUEST_WORK,
         }
     }
 }
@@ -63,7 +87,7 @@ impl Line {
 #[derive(Debug)]
 pub(super) struct Lines {
     budget: Budget,
-    /// By line: since when who waits, and with how much work.
+    /// By line: since when who waits, and for how many partitions.
     waiting: [BTreeMap<(Duration, RequestId), usize>; Line::ALL.len()],
     /// By line, in this turn.
     work_done: [usize; Line::ALL.len()],
@@ -71,6 +95,10 @@ pub(super) struct Lines {
     reading: BTreeSet<RequestId>,
     /// When the last of them was served.
     last_behind: Duration,
+    /// For each partition that is being searched, by whom and since when; the oldest first.
+    searching: VecDeque<(RequestId, Duration)>,
+    /// When the last search was served.
+    last_search: Duration,
 }
 
 impl Lines {
@@ -81,6 +109,8 @@ impl Lines {
             work_done: Default::default(),
             reading: BTreeSet::new(),
             last_behind: Duration::ZERO,
+            searching: VecDeque::new(),
+            last_search: Duration::ZERO,
         }
     }
 
@@ -89,11 +119,8 @@ impl Lines {
     }
 
     pub(super) fn enter(&mut self, now: Duration, id: RequestId, line: Line, partitions: usize) {
-        let work = match line {
-            Line::Behind => BEHIND_WORK,
-            Line::AtTail | Line::Narrow | Line::Wide => REQUEST_WORK,
-        };
-        self.waiting[line as usize].insert((now, id), work + partitions);
+        self.note_searched(id);
+        self.waiting[line as usize].insert((now, id), partitions);
     }
 
     /// A request ends that has not been served.
@@ -108,17 +135,30 @@ impl Lines {
         self.reading.remove(&id);
     }
 
+    /// A request has no searches under way, whether it had any or not.
+    pub(super) fn note_searched(&mut self, id: RequestId) {
+        self.searching.retain(|&(by, _)| by != id);
+    }
+
     /// The next request that this turn has room for.
     pub(super) fn serve(&mut self, now: Duration) -> Option<RequestId> {
         let line = Line::ALL.into_iter().find(|&line| {
             self.due(line).is_some_and(|due| due <= now)
                 && self.work_done[line as usize] < TURN_WORK
         })?;
-        let ((_, id), work) = self.waiting[line as usize].pop_first()?;
-        self.work_done[line as usize] += work;
-        if line == Line::Behind {
-            self.reading.insert(id);
-            self.last_behind = now;
+        let ((_, id), partitions) = self.waiting[line as usize].pop_first()?;
+        self.work_done[line as usize] += line.work() + partitions;
+        match line {
+            Line::Behind => {
+                self.reading.insert(id);
+                self.last_behind = now;
+            }
+            Line::Search => {
+                self.searching.drain(..self.in_the_way(partitions));
+                self.searching.extend(iter::repeat_n((id, now), partitions));
+                self.last_search = now;
+            }
+            Line::AtTail | Line::Narrow | Line::Wide => {}
         }
         Some(id)
     }
@@ -132,17 +172,30 @@ impl Lines {
     }
 
     fn due(&self, line: Line) -> Option<Duration> {
-        let (&(since, _), _) = self.waiting[line as usize].first_key_value()?;
+        let (&(since, _), &partitions) = self.waiting[line as usize].first_key_value()?;
         Some(match line {
+            Line::Behind if self.reading.len() >= READING_MAX => {
+                (self.last_behind + PAUSE_MAX).min(since + PATIENCE)
+            }
             Line::Behind => (self.last_behind + self.pause()).min(since + PATIENCE),
+            Line::Search => {
+                let others = self.searching.iter().take(self.in_the_way(partitions));
+                let ends = others.map(|&(_, began)| began + SEARCH_PATIENCE);
+                ends.fold(self.last_search + self.pause(), Duration::max)
+            }
             Line::AtTail | Line::Narrow | Line::Wide => since,
         })
+    }
+
+    /// How many searches have to end before so many more begin.
+    fn in_the_way(&self, partitions: usize) -> usize {
+        (self.searching.len() + partitions).saturating_sub(SEARCHES_MAX)
     }
 
     /// Mostly none. It grows as memory runs out, until answers are made as fast as they are taken.
     fn pause(&self) -> Duration {
         let left = left_for_clients(&self.budget);
-        if left == 0 || self.reading.len() >= READING_MAX {
+        if left == 0 {
             return PAUSE_MAX;
         }
         let gone = last_for_reads(&self.budget).saturating_sub(left);

@@ -12,15 +12,11 @@ use highwater_record::{BatchHeader, BatchLimits, Compression, LeaderEpoch, Offse
 
 use super::errors::code_of;
 use super::handler::{Context, Directory, Handler, Join, Named, Step};
-use super::lines::Line;
+use super::lines::{Line, SEARCHES_MAX};
 use crate::ops::{Fetch, GroupId, OffsetSpec, Op, OpError, OpResult, Outcome, ReadFrom};
 
 /// How long a question may take before it is answered with REQUEST_TIMED_OUT.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How many partitions of a request are searched by time at once. Each may read a batch from the disk, and
-/// some hundred of those are all the memory that a node has.
-const SEARCHES_MAX: usize = 16;
 
 /// The first version of ListOffsets that knows OFFSET_NOT_AVAILABLE (KIP-207).
 const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
@@ -52,7 +48,7 @@ pub(crate) trait Question {
     /// What a partition has answered.
     fn told(&self, index: i32, result: OpResult) -> Self::Part;
 
-    /// The batch that must be looked into for the answer to be exact.
+    /// The batch that must be looked into for the answer to a search to be exact.
     fn look_into(&self, _asked: &Op, _told: &Outcome) -> Option<Offset> {
         None
     }
@@ -74,16 +70,20 @@ pub(crate) struct QuestionHandler<Q: Question> {
     indexes: Vec<i32>,
     /// What was asked, by place; nothing where it was refused.
     asked: Vec<Option<Asked>>,
-    /// The places of searches by time that have not begun.
+    /// The places of searches by time that wait for their turn: to begin, or to look into their batch.
     searches: Vec<usize>,
+    /// How many others are under way.
+    searching: usize,
+    /// None before it is first served.
+    deadline: Option<Duration>,
 }
 
 #[derive(Debug)]
 struct Asked {
     group: GroupId,
     op: Op,
-    /// What was told, while a batch is being looked into.
-    told: Option<Outcome>,
+    /// What was told, while the batch at this offset is to be looked into.
+    told: Option<(Outcome, Offset)>,
 }
 
 impl<Q: Question> QuestionHandler<Q> {
@@ -94,67 +94,14 @@ impl<Q: Question> QuestionHandler<Q> {
             indexes: Vec::new(),
             asked: Vec::new(),
             searches: Vec::new(),
+            searching: 0,
+            deadline: None,
         }
     }
 
-    fn begin_search(&mut self, cx: &mut Context<'_>) {
-        if let Some(place) = self.searches.pop()
-            && let Some(asked) = &self.asked[place]
-        {
-            cx.ask(place, asked.group, asked.op.clone());
-        }
-    }
-
-    /// The final answer of a place; `None` if a batch is to be looked into first.
-    fn conclude(
-        &mut self,
-        place: usize,
-        result: OpResult,
-        cx: &mut Context<'_>,
-    ) -> Option<OpResult> {
-        let asked = self.asked[place].as_mut();
-        let asked = asked.expect("only what was asked is answered");
-        match (asked.told.take(), result) {
-            (None, Ok(told)) => {
-                let Some(offset) = self.question.look_into(&asked.op, &told) else {
-                    return Some(Ok(told));
-                };
-                asked.told = Some(told);
-                cx.ask(place, asked.group, one_batch(offset));
-                None
-            }
-            (Some(told), Ok(Outcome::Fetched(fetched))) => Some(Ok(match fetched.spans.first() {
-                Some(span) => self.question.seen(&asked.op, told, span),
-                None => told,
-            })),
-            // It cannot be read just now: what was told is right, if not exact.
-            (Some(told), _) => Some(Ok(told)),
-            (None, error) => Some(error),
-        }
-    }
-
-    fn finish(&mut self) -> Step {
-        let (question, indexes) = (&self.question, &self.indexes);
-        let late = |place: usize| question.refused(indexes[place], ErrorCode::RequestTimedOut);
-        let parts = self.parts.take(late);
-        Step::Answer(self.question.response(parts.into_iter()))
-    }
-
-    fn step(&mut self) -> Step {
-        match self.parts.is_complete() {
-            true => self.finish(),
-            false => Step::Wait(None),
-        }
-    }
-}
-
-impl<Q: Question> Handler for QuestionHandler<Q> {
-    fn start(&mut self, _cx: &mut Context<'_>) -> Step {
-        let partitions = self.question.partitions().len();
-        Step::LineUp(Line::of_question(partitions), partitions)
-    }
-
-    fn handle_served(&mut self, cx: &mut Context<'_>) -> Step {
+    /// Asks all that is no search.
+    fn begin(&mut self, cx: &mut Context<'_>) {
+        self.deadline = Some(cx.now.monotonic + TIMEOUT);
         let mut named = Named::default();
         for (topic, index, op) in self.question.partitions() {
             let place = self.parts.add();
@@ -175,24 +122,106 @@ impl<Q: Question> Handler for QuestionHandler<Q> {
                 }
             }
         }
-        (0..SEARCHES_MAX).for_each(|_| self.begin_search(cx));
+    }
+
+    /// How many searches it lines up for.
+    fn next_searches(&self) -> usize {
+        self.searches.len().min(SEARCHES_MAX)
+    }
+
+    fn begin_searches(&mut self, cx: &mut Context<'_>) {
+        self.searching = self.next_searches();
+        for place in self.searches.drain(self.searches.len() - self.searching..) {
+            let asked = self.asked[place].as_ref();
+            let asked = asked.expect("what was refused is not searched");
+            let op = match asked.told {
+                Some((_, offset)) => one_batch(offset),
+                None => asked.op.clone(),
+            };
+            cx.ask(place, asked.group, op);
+        }
+    }
+
+    /// The final answer of a place; `None` if a batch is to be looked into first.
+    fn conclude(
+        &mut self,
+        place: usize,
+        result: OpResult,
+        cx: &mut Context<'_>,
+    ) -> Option<OpResult> {
+        let asked = self.asked[place].as_mut();
+        let asked = asked.expect("only what was asked is answered");
+        let result = match (asked.told.take(), result) {
+            (None, Ok(told)) => match self.question.look_into(&asked.op, &told) {
+                Some(offset) => {
+                    asked.told = Some((told, offset));
+                    cx.ask(place, asked.group, one_batch(offset));
+                    return None;
+                }
+                None => Some(Ok(told)),
+            },
+            (Some((told, offset)), Ok(Outcome::Fetched(fetched))) => match fetched.spans.first() {
+                Some(span) => Some(Ok(self.question.seen(&asked.op, told, span))),
+                // It is there, and the memory for it is not.
+                None if (fetched.log_start_offset..fetched.high_watermark).contains(&offset) => {
+                    asked.told = Some((told, offset));
+                    self.searches.push(place);
+                    None
+                }
+                None => Some(Ok(told)),
+            },
+            // The client asks again.
+            (Some(_), Err(error @ (OpError::Busy(_) | OpError::NotLeader { .. }))) => {
+                Some(Err(error))
+            }
+            // It is damaged, or has been deleted since: what was told is right, if not exact.
+            (Some((told, _)), _) => Some(Ok(told)),
+            (None, error) => Some(error),
+        };
+        self.searching -= usize::from(is_search(&asked.op));
+        result
+    }
+
+    fn finish(&mut self) -> Step {
+        let (question, indexes) = (&self.question, &self.indexes);
+        let late = |place: usize| question.refused(indexes[place], ErrorCode::RequestTimedOut);
+        let parts = self.parts.take(late);
+        Step::Answer(self.question.response(parts.into_iter()))
+    }
+
+    fn step(&mut self) -> Step {
+        if self.parts.is_complete() {
+            self.finish()
+        } else if self.searching == 0 && !self.searches.is_empty() {
+            Step::LineUp(Line::Search, self.next_searches())
+        } else {
+            Step::Wait(None)
+        }
+    }
+}
+
+impl<Q: Question> Handler for QuestionHandler<Q> {
+    fn start(&mut self, _cx: &mut Context<'_>) -> Step {
+        let partitions = self.question.partitions().len();
+        Step::LineUp(Line::of_question(partitions), partitions)
+    }
+
+    fn handle_served(&mut self, cx: &mut Context<'_>) -> Step {
+        match self.deadline {
+            None => self.begin(cx),
+            Some(deadline) if cx.now.monotonic < deadline => self.begin_searches(cx),
+            Some(_) => return self.finish(),
+        }
         match self.step() {
-            Step::Wait(_) => Step::Wait(Some(cx.now.monotonic + TIMEOUT)),
+            Step::Wait(_) => Step::Wait(self.deadline),
             step => step,
         }
     }
 
     fn handle_done(&mut self, place: usize, result: OpResult, cx: &mut Context<'_>) -> Step {
-        let Some(result) = self.conclude(place, result, cx) else {
-            return Step::Wait(None);
-        };
-        let part = self.question.told(self.indexes[place], result);
-        self.parts.set(place, part);
-        if self.asked[place]
-            .as_ref()
-            .is_some_and(|it| is_search(&it.op))
-        {
-            self.begin_search(cx);
+        if let Some(result) = self.conclude(place, result, cx) {
+            let part = self.question.told(self.indexes[place], result);
+            self.parts.set(place, part);
         }
         self.step()
     }

@@ -499,6 +499,7 @@ impl<C: Cluster> KafkaService<C> {
             self.lines.leave(since, id);
         }
         self.lines.note_read(id);
+        self.lines.note_searched(id);
         for (op, group) in &running.open {
             self.asked.remove(op);
             ops.cancel(*group, *op);

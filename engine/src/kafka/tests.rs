@@ -30,6 +30,7 @@ mod limits;
 mod lines;
 mod memory;
 mod polls;
+mod searches;
 mod sessions;
 
 const CONN: ConnId = ConnId(1);

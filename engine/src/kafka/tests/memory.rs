@@ -98,31 +98,3 @@ fn f75_who_leaves_many_large_answers_lying_is_closed() {
     assert!(bench.response().is_some() && bench.response().is_some());
     assert!(bench.is_closed());
 }
-
-#[test]
-fn searches_by_time_take_turns_and_other_questions_do_not() {
-    // Every other one asks for the end.
-    let partitions = (0..100).map(|index| {
-        let partition = ListOffsetsPartition::default().with_partition_index(index);
-        partition.with_timestamp((index % 2 - 1).into())
-    });
-    let topic = ListOffsetsTopic::default()
-        .with_name(StrBytes::from_static_str("flights").into())
-        .with_partitions(partitions.collect());
-    let mut bench = Bench::new(100);
-    bench.send(
-        &ListOffsetsRequest::default().with_topics(vec![topic]),
-        7,
-        1,
-    );
-    for count in [50 + 16, 16, 16, 2] {
-        let asked = bench.asked();
-        assert_eq!(asked.len(), count);
-        for (id, ..) in asked {
-            bench.answer(id, Err(OpError::Busy("reading")));
-        }
-    }
-    for part in &bench.expect::<ListOffsetsRequest>(7).topics[0].partitions {
-        assert_eq!(part.error_code, ErrorCode::OffsetNotAvailable.code());
-    }
-}

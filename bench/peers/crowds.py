@@ -7,6 +7,7 @@ tail: all wait at the end of that partition.
 gathering: the same, each for a MiB or for 5 s.
 history: each reads it from a place of its own, in batches of 16 KiB, and begins again when it is through.
 small: the same in batches of one record of 500 bytes.
+search: each asks over and over for a time, which lies in a batch of a megabyte. An answer counts as that megabyte.
 metadata: each asks over and over for a topic of a thousand partitions, which is made when the other kinds are done with.
 
 `highwater bench end-to-end` sends and reads records at --rate meanwhile. The crowd is this script, with a connection
@@ -39,9 +40,10 @@ FILLS = {"tail": "--rate 100 --seconds 1",
          "gathering": "--rate 100 --seconds 1",
          "history": "--rate 50000 --seconds 6 --batch-bytes 16384 --producers 8",
          "small": "--rate 20000 --seconds 3 --record-bytes 500 --batch-bytes 700 --producers 16 --linger-ms 0",
+         "search": "--rate 20000 --seconds 1 --batch-bytes 1000000 --producers 1 --linger-ms 500",
          "metadata": "--rate 100 --seconds 1"}
 WIDE, WIDE_PARTITIONS = "wide", 1_000
-CROWDS = "tail:300 tail:2000 history:300 history:2000 small:300 metadata:1000"
+CROWDS = "tail:300 tail:2000 history:300 history:2000 small:300 search:1000 metadata:1000"
 COLUMNS = [("MB/s", 0), ("% got nothing", 0), ("empty answers/s", 0), ("told to retry", 0), ("acknowledged p50 ms", 1),
            ("p99", 1), ("read p50", 1), ("p99", 1), ("CPU ms a record, servers", 2)]
 WARM_UP_S = 3
@@ -53,7 +55,7 @@ PARTITION = struct.Struct(">hq16x")
 # Of a batch: base offset, length of the rest, last offset delta.
 BATCH = struct.Struct(">qi11xi")
 BATCH_PREFIX_BYTES = 12
-# What a busy node answers a fetch with. Clients ask again.
+# What a busy node answers a fetch or a search with. Clients ask again.
 OFFSET_NOT_AVAILABLE = 78
 
 
@@ -111,6 +113,17 @@ class Gatherer(Consumer):
     max_wait_ms, min_bytes = 5_000, 1 << 20
 
 
+class Searcher(Consumer):
+    """One that never gets beyond the search for its first record, by ListOffsets of version 5."""
+
+    def request(self) -> bytes:
+        return struct.pack(f">hhih ib ih{len(self.topic)}s iiiq", 2, 5, 0, -1, -1, 0, 1, len(self.topic), self.topic, 1, 0, -1, 0)
+
+    def look_at(self, answer: memoryview | bytearray) -> int:
+        self.error, = struct.unpack_from(">h", answer, struct.calcsize(f">iii ih{len(self.topic)}s ii"))
+        return 0 if self.error else 1_000_000
+
+
 class Newcomer(Consumer):
     """One that never gets beyond its metadata, of version 7."""
 
@@ -140,7 +153,7 @@ def find_end(driver: KafkaDriver, topic: str, room: memoryview) -> tuple[str, in
 def measure(driver: KafkaDriver, kind: str, size: int, seconds: float, flags: list) -> list[float]:
     """One figure for each of COLUMNS. The flags are those of the load beside the crowd."""
     room = memoryview(bytearray(2 << 20))
-    make = {"metadata": Newcomer, "gathering": Gatherer}.get(kind, Consumer)
+    make = {"metadata": Newcomer, "gathering": Gatherer, "search": Searcher}.get(kind, Consumer)
     is_at_tail = kind in ("tail", "gathering")
     leader, end = find_end(driver, kind, room)
     with concurrent.futures.ThreadPoolExecutor() as threads, contextlib.ExitStack() as stack:
@@ -162,7 +175,7 @@ def measure(driver: KafkaDriver, kind: str, size: int, seconds: float, flags: li
                 if consumer.error == OFFSET_NOT_AVAILABLE:
                     retries += 1
                 elif consumer.error:
-                    raise Failed(f"a fetch of {kind} has error {consumer.error}")
+                    raise Failed(f"a request of {kind} has error {consumer.error}")
                 if 0 <= time.monotonic() - counted_from < seconds:
                     got[consumer] += taken
                     empty += taken == 0

@@ -5,12 +5,15 @@
     builds.py --dir /var/tmp --transport tcp --reader 3 before=... after=...
 
 Each build has a cluster of its own, and its own client. All of them stay up and are loaded in turns,
-so that what a shared machine does meanwhile hurts all alike: a difference of 3 % shows in a dozen
+so that what a shared machine does meanwhile hurts all alike: a difference of 3 % may show in a dozen
 turns, where one run after the other differs by 20. In memory (/dev/shm) nobody waits for a disk,
 and what is measured is processor time; what a disk makes of it has to be measured there. Topics are
 deleted after their turn, and the next ones are written into their files. For hundreds of partitions
 --dir has to be on a disk: each makes files ahead, and what is allocated in memory takes it. So it
 has for readers: files in memory are not lent to sockets. Ratios are to the first build, turn by turn.
+
+Turns do not even out what a cluster is lucky in. Name one binary twice to see how much that is: on
+one machine it was up to 16 %.
 """
 
 import argparse

@@ -43,7 +43,7 @@ use crate::frozen::Frozen;
 use crate::region::Region;
 use apart::Apart;
 use block::{Allocation, Block};
-pub(crate) use caches::{prefetch, prefetch_room};
+pub(crate) use caches::prefetch;
 
 /// The smallest alignment of pooled memory, in bytes: a page, and a block of most disks.
 pub const ALIGNMENT_MIN: usize = 4096;

@@ -4,7 +4,6 @@ mod plain;
 
 pub use plain::{PlainBatch, PlainBatchError};
 
-use crate::buffer::prefetch_room;
 use crate::compression::{Compression, compress};
 use crate::crc::{PIECE_BYTES, crc32c, crc32c_append, crc32c_combine};
 use crate::header::ProducerStamp;
@@ -149,7 +148,6 @@ impl RecordBatchBuilder {
         let record_bytes = with_length(len);
         self.admit(record_bytes)?;
         self.make_room(record_bytes);
-        prefetch_room(&mut self.bytes, record_bytes);
         content.put(len, &mut self.bytes);
         if self.compression == Compression::None {
             self.summed.keep_up(&self.bytes[BATCH_HEADER_BYTES..]);

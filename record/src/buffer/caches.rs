@@ -4,33 +4,13 @@
 //! when its last byte has come. Nothing here changes what is read or written, only how long that takes
 //! (`docs/performance.md`, "Memory that is cold"). It is done on x86-64 alone.
 
-use super::COLD_BYTES_MIN;
 use crate::crc::crc32c_append;
-
-/// What the caches hold or lack as a whole, in bytes.
-const LINE_BYTES: usize = 64;
-
-/// How far ahead of a copy lines are asked for, in bytes: what it stores while main memory answers. Half
-/// of it is too little, and twice as much no better.
-const AHEAD_BYTES: usize = 2 << 10;
 
 /// Asks for the line that `bytes[at]` lies in, if there is such a byte, and does not wait for it.
 #[inline]
 pub(crate) fn prefetch(bytes: &[u8], at: usize) {
     if let Some(byte) = bytes.get(at) {
         processor::prefetch(byte);
-    }
-}
-
-/// Before `len` bytes are appended to a large vector: asks for the lines that as many will go into a little later.
-#[inline]
-pub(crate) fn prefetch_room(bytes: &mut Vec<u8>, len: usize) {
-    if bytes.capacity() < COLD_BYTES_MIN {
-        return;
-    }
-    let ahead = bytes.spare_capacity_mut().iter().skip(AHEAD_BYTES);
-    for byte in ahead.take(len.min(AHEAD_BYTES)).step_by(LINE_BYTES) {
-        processor::prefetch(byte.as_ptr());
     }
 }
 
@@ -92,13 +72,19 @@ mod processor {
         _MM_HINT_T0, _mm_crc32_u64, _mm_prefetch, _mm_sfence, _mm256_stream_si256,
     };
 
-    use super::{AHEAD_BYTES, LINE_BYTES};
     use crate::crc::crc32c_combine;
     use crate::crc::fold::{Lanes, divide, fold, is_supported, load};
 
     /// Whole lines of the caches: one that is stored in part would have to be fetched after all.
     #[repr(C, align(64))]
     struct Stride(Lanes);
+
+    /// What the caches hold or lack as a whole, in bytes.
+    const LINE_BYTES: usize = 64;
+
+    /// How far ahead of a copy lines are asked for, in bytes: what it stores while main memory answers. Half
+    /// of it is too little, and twice as much no better.
+    const AHEAD_BYTES: usize = 2 << 10;
 
     /// How many sums are kept side by side: the instruction takes three cycles, and one may begin in each.
     const CHAINS: usize = 3;

@@ -154,6 +154,7 @@ impl Lines {
                 self.last_behind = now;
             }
             Line::Search => {
+                // Those count no longer, and the end of each request looks through what is kept.
                 self.searching.drain(..self.in_the_way(partitions));
                 self.searching.extend(iter::repeat_n((id, now), partitions));
                 self.last_search = now;

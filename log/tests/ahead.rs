@@ -335,9 +335,9 @@ fn memory_that_is_short_is_left_to_others() {
 
 #[test]
 fn no_more_is_read_ahead_than_there_may_be() {
-    // Each asks for a byte, and would be brought whole entries.
+    // Each asks for a byte, and is brought whole entries. There is room for two and a half readers.
     let mut scene = Scene::with(StoreConfig {
-        read_ahead_bytes: 2 * 3 * (BYTES + 4096),
+        read_ahead_bytes: 3 * 5 * BYTES / 2,
         ..without_cache()
     });
     let readers = [3, 13, 23];

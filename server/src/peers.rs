@@ -125,6 +125,7 @@ impl Peers {
             PeerEvent::Refused {
                 address,
                 reason: RefusalReason::OtherTransport,
+                ..
             } => format!("a node at {}", address.ip()),
             _ => return,
         };
@@ -215,8 +216,12 @@ fn hand_on<S: Storage + 'static>(event: PeerEvent, thread: &Thread<S>) {
             reason: RefusalReason::OtherTransport,
             ..
         } => {}
-        PeerEvent::Refused { address, reason } => {
-            tracing::warn!(%address, %reason, "refused a peer");
+        PeerEvent::Refused {
+            address,
+            reason,
+            detail,
+        } => {
+            tracing::warn!(%address, %reason, detail, "refused a peer");
         }
     }
 }

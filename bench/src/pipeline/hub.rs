@@ -135,7 +135,8 @@ mod tests {
         let (mut client, _leader) = link::joined().await.unwrap();
         let refused = PeerEvent::Refused {
             address: "127.0.0.1:1".parse().unwrap(),
-            reason: RefusalReason::Malformed,
+            reason: RefusalReason::Timeout,
+            detail: None,
         };
         assert!(client.take(refused).unwrap().is_none());
         let (&peer, &session) = client.up.iter().next().unwrap();

@@ -23,6 +23,33 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// With fewer places left, a newcomer must first prove that its address is its own.
 const PROOF_BELOW: usize = INCOMING_MAX / 2;
 
+/// Of what a transport says so many characters are told: it may quote a stranger.
+const DETAIL_CHARS_MAX: usize = 200;
+
+/// Why a newcomer has not become a lane.
+enum Parting {
+    /// As a dialer does that has waited for too long, or hears this node's call. Nobody has done wrong.
+    HungUp,
+    Refused(RefusalReason, Option<String>),
+}
+
+impl Parting {
+    /// Its connection is lost, which is refused for `reason` unless it has hung up.
+    fn of(lost: &Lost, reason: RefusalReason) -> Parting {
+        let detail = || lost.text.chars().take(DETAIL_CHARS_MAX).collect();
+        match lost.is_hang_up {
+            true => Parting::HungUp,
+            false => Parting::Refused(reason, Some(detail())),
+        }
+    }
+}
+
+impl From<RefusalReason> for Parting {
+    fn from(reason: RefusalReason) -> Parting {
+        Parting::Refused(reason, None)
+    }
+}
+
 /// Greets newcomers until the endpoint is closed.
 pub(super) async fn accept_all(shared: Arc<Shared>) {
     let places = Arc::new(Semaphore::new(INCOMING_MAX));
@@ -32,7 +59,7 @@ pub(super) async fn accept_all(shared: Arc<Shared>) {
         // Its panic, if one had any, was told where it happened.
         while greetings.try_join_next().is_some() {}
         let Ok(place) = places.clone().try_acquire_owned() else {
-            refuse(&shared, incoming.address(), RefusalReason::Busy);
+            refuse(&shared, incoming.address(), RefusalReason::Busy, None);
             incoming.turn_away();
             continue;
         };
@@ -54,23 +81,29 @@ pub(super) async fn accept_all(shared: Arc<Shared>) {
 async fn greet_in_time(shared: &Arc<Shared>, incoming: Incoming) {
     let address = incoming.address();
     let greeted = timeout(GREETING_TIMEOUT, greet(shared, incoming)).await;
-    if let Err(reason) = greeted.unwrap_or(Err(RefusalReason::Timeout)) {
-        refuse(shared, address, reason);
+    match greeted.unwrap_or(Err(RefusalReason::Timeout.into())) {
+        Ok(()) => {}
+        Err(Parting::HungUp) => tracing::debug!(%address, "a newcomer has hung up"),
+        Err(Parting::Refused(reason, detail)) => refuse(shared, address, reason, detail),
     }
 }
 
-fn refuse(shared: &Shared, address: SocketAddr, reason: RefusalReason) {
+fn refuse(shared: &Shared, address: SocketAddr, reason: RefusalReason, detail: Option<String>) {
     shared.counters.refuse(reason);
     tracing::debug!(%address, %reason, "peer connection refused");
-    let refused = PeerEvent::Refused { address, reason };
+    let refused = PeerEvent::Refused {
+        address,
+        reason,
+        detail,
+    };
     shared.queue.push_notice(refused);
 }
 
 /// Takes a newcomer from its first packet to a lane of a session.
-async fn greet(shared: &Arc<Shared>, incoming: Incoming) -> Result<(), RefusalReason> {
+async fn greet(shared: &Arc<Shared>, incoming: Incoming) -> Result<(), Parting> {
     let tls = shared.tls();
     let accepted = incoming.accept(&tls).await;
-    let mut connection = accepted.map_err(|_| RefusalReason::Tls)?;
+    let mut connection = accepted.map_err(|lost| Parting::of(&lost, RefusalReason::Tls))?;
     match take_lane(shared, &mut connection).await {
         Ok(None) => {
             connection.close(Goodbye::SessionEnded).await;
@@ -80,9 +113,11 @@ async fn greet(shared: &Arc<Shared>, incoming: Incoming) -> Result<(), RefusalRe
             taken.begin_when_whole(shared, connection);
             Ok(())
         }
-        Err(reason) => {
-            connection.close(Goodbye::Refused(reason)).await;
-            Err(reason)
+        Err(parting) => {
+            if let Parting::Refused(reason, _) = parting {
+                connection.close(Goodbye::Refused(reason)).await;
+            }
+            Err(parting)
         }
     }
 }
@@ -99,10 +134,10 @@ struct Taken {
 async fn take_lane(
     shared: &Arc<Shared>,
     connection: &mut Connection,
-) -> Result<Option<Taken>, RefusalReason> {
+) -> Result<Option<Taken>, Parting> {
     let identity = connection.identity().map_err(|_| RefusalReason::NotANode)?;
     if identity.cluster != shared.identity.cluster {
-        return Err(RefusalReason::OtherCluster);
+        return Err(RefusalReason::OtherCluster.into());
     }
     let link = shared
         .link(identity.node)
@@ -130,10 +165,10 @@ async fn take_lane(
 }
 
 /// Why there was a goodbye in place of a handshake.
-fn no_handshake(lost: Lost) -> RefusalReason {
+fn no_handshake(lost: Lost) -> Parting {
     match lost.refusal {
-        Some(reason @ RefusalReason::OtherTransport) => reason,
-        _ => RefusalReason::Malformed,
+        Some(reason @ RefusalReason::OtherTransport) => reason.into(),
+        _ => Parting::of(&lost, RefusalReason::Malformed),
     }
 }
 
@@ -169,7 +204,7 @@ async fn answer(
     hello: &Hello,
     version: u16,
     send: &mut Sender,
-) -> Result<(), RefusalReason> {
+) -> Result<(), Parting> {
     let answer = Hello {
         version_min: version,
         version_max: version,
@@ -181,7 +216,7 @@ async fn answer(
         lane: hello.lane,
     };
     let written = send.write_all(&mut [Bytes::from(answer.encode())]).await;
-    written.map_err(|_| RefusalReason::Malformed)
+    written.map_err(|lost| Parting::of(&lost, RefusalReason::Malformed))
 }
 
 impl Taken {

@@ -65,6 +65,9 @@ pub enum PeerEvent {
         address: SocketAddr,
         /// Why.
         reason: RefusalReason,
+        /// What the transport has said, if it was the one to fail: of an expired certificate, say. Up to 200
+        /// characters, some of which the other end may have chosen.
+        detail: Option<String>,
     },
 }
 

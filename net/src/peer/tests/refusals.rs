@@ -14,6 +14,7 @@ use crate::tls::ALPN_KAFKA;
 over_both! {
     a_stranger_by_the_other_transport_is_not_the_peer,
     a_peer_of_the_other_transport_is_told_from_one_that_is_not_there,
+    who_hangs_up_at_any_step_of_the_greeting_is_not_refused,
     without_a_certificate,
     with_a_certificate_of_another_authority,
     with_a_self_signed_certificate,
@@ -41,14 +42,44 @@ fn lonely(cluster: &Cluster) -> Node {
     node
 }
 
-async fn check_tls(node: &mut Node, stranger: &Stranger) {
+/// Gives what TLS has said.
+async fn check_tls(node: &mut Node, stranger: &Stranger) -> String {
     // The client may believe itself connected before the server has looked at its certificate.
     if let Ok(connection) = stranger.connect(node).await {
         let lost = turned_away(connection).await;
         assert_eq!(lost.refusal, None, "{lost}");
     }
-    assert_eq!(node.refusal().await, RefusalReason::Tls);
+    let refused = node.wait(|event| match event {
+        PeerEvent::Refused { reason, detail, .. } => Some((reason, detail)),
+        PeerEvent::Up { peer, .. } => panic!("let in: {peer:?}"),
+        _ => None,
+    });
+    let (reason, detail) = refused.await;
+    assert_eq!(reason, RefusalReason::Tls);
     assert_eq!(node.endpoint.counters().refused_for(RefusalReason::Tls), 1);
+    detail.unwrap()
+}
+
+/// As a dialer does whose attempt has waited in the socket of a node that starts.
+async fn who_hangs_up_at_any_step_of_the_greeting_is_not_refused(transport: PeerTransport) {
+    let cluster = Cluster::new(transport);
+    let (mut node, stranger) = (lonely(&cluster), Stranger::node(&cluster, 1));
+    for steps in 0..20 {
+        tokio::select! {
+            biased;
+            connected = stranger.connect(&node) => drop(connected.unwrap()),
+            () = async { for _ in 0..steps { tokio::task::yield_now().await } } => {}
+        }
+    }
+    drop(stranger.connect(&node).await.unwrap());
+    let mut first = cluster.start(1);
+    introduce(&[&first, &node]);
+    both_up(&mut first, &mut node).await;
+    let counters = node.endpoint.counters();
+    // A hang-up that was lost on its way is silence.
+    let is_wrong =
+        |&it: &RefusalReason| it != RefusalReason::Timeout && counters.refused_for(it) > 0;
+    assert_eq!(RefusalReason::ALL.into_iter().find(is_wrong), None);
 }
 
 async fn without_a_certificate(transport: PeerTransport) {
@@ -96,7 +127,8 @@ async fn with_an_expired_certificate(transport: PeerTransport) {
     params.not_after = params.not_before;
     let credentials = cluster.ca.issue(params).unwrap();
     let stranger = Stranger::new(&cluster, Some(&credentials), PEER);
-    check_tls(&mut lonely(&cluster), &stranger).await;
+    let detail = check_tls(&mut lonely(&cluster), &stranger).await;
+    assert!(detail.contains("expired"), "{detail}");
 }
 
 fn uri(identity: &NodeIdentity) -> SanType {

@@ -75,6 +75,8 @@ impl Goodbye {
 pub(super) struct Lost {
     /// Why the other end refuses us, if it has said so.
     pub(super) refusal: Option<RefusalReason>,
+    /// Whether the other end has just gone, and neither has found fault with the other.
+    pub(super) is_hang_up: bool,
     /// What has happened, for a person.
     pub(super) text: String,
 }
@@ -83,7 +85,24 @@ impl Lost {
     fn new(error: impl std::fmt::Display) -> Lost {
         Lost {
             refusal: None,
+            is_hang_up: false,
             text: error.to_string(),
+        }
+    }
+
+    fn hang_up(error: impl std::fmt::Display) -> Lost {
+        Lost {
+            is_hang_up: true,
+            ..Lost::new(error)
+        }
+    }
+
+    /// Of a socket, or of TLS over it.
+    fn of_stream(error: io::Error) -> Lost {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        match error.kind() {
+            BrokenPipe | ConnectionReset | UnexpectedEof => Lost::hang_up(error),
+            _ => Lost::new(error),
         }
     }
 }

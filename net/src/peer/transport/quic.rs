@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quinn_proto::{ConnectionError, ServerConfig, VarInt};
+use quinn_proto::{ConnectionError, ServerConfig, TransportErrorCode, VarInt};
 
 use super::{Goodbye, IDLE_TIMEOUT, KEEP_ALIVE, Lost, Receiver, Sender, Target, Written};
 use crate::gather::Gather;
@@ -211,8 +211,17 @@ fn lost(error: ConnectionError) -> Lost {
         }
         _ => None,
     };
+    let is_hang_up = match &error {
+        ConnectionError::ApplicationClosed(_) => refusal.is_none(),
+        // What an application's close becomes amid the handshake (RFC 9000, section 10.2.3).
+        ConnectionError::ConnectionClosed(close) => {
+            close.error_code == TransportErrorCode::APPLICATION_ERROR
+        }
+        _ => false,
+    };
     Lost {
         refusal,
+        is_hang_up,
         ..Lost::new(error)
     }
 }

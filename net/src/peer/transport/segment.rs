@@ -117,7 +117,7 @@ impl<W: AsyncWrite + Unpin> SegmentWriter<W> {
         self.whole = false;
         let written = write_chunks(&mut self.stream, chunks).await;
         self.whole = written.is_ok();
-        written.map_err(Lost::new)
+        written.map_err(Lost::of_stream)
     }
 }
 
@@ -227,9 +227,9 @@ impl<R: AsyncRead + Unpin> SegmentReader<R> {
         match timeout(IDLE_TIMEOUT, self.stream.read(target)).await {
             Ok(Ok(read)) => Ok(read),
             Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(Lost::new("the connection ended without a goodbye"))
+                Err(Lost::hang_up("the connection ended without a goodbye"))
             }
-            Ok(Err(error)) => Err(Lost::new(error)),
+            Ok(Err(error)) => Err(Lost::of_stream(error)),
             Err(_) => Err(Lost::new("timed out")),
         }
     }
@@ -242,7 +242,11 @@ fn closed(code: u32) -> Lost {
         None if code == Goodbye::SessionEnded.code() => Goodbye::SessionEnded.text(),
         None => format!("closed by the peer (code {code})"),
     };
-    Lost { refusal, text }
+    Lost {
+        refusal,
+        is_hang_up: refusal.is_none(),
+        text,
+    }
 }
 
 #[cfg(test)]

@@ -170,7 +170,10 @@ impl TcpIncoming {
     pub(super) async fn accept(self, tls: &PeerTls) -> Result<TcpConnection, Lost> {
         tune_tcp(&self.stream).map_err(Lost::new)?;
         let acceptor = TlsAcceptor::from(tls.server.tcp.clone());
-        let accepted = acceptor.accept(self.stream).await.map_err(Lost::new)?;
+        let accepted = acceptor
+            .accept(self.stream)
+            .await
+            .map_err(Lost::of_stream)?;
         Ok(TcpConnection::new(TlsStream::Server(accepted)))
     }
 }

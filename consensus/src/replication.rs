@@ -96,12 +96,12 @@ impl Raft {
             _ if is_below_start => self.begin_base(to),
             _ if !self.can_go_on_at(next) => false,
             Mode::Probe { waiting: false } => self.send_probe(to),
-            _ if next > self.tail.last().index => false,
+            Mode::CatchUp { reading: false } => self.send_catch_up(to),
+            Mode::Replicate if next > self.tail.last().index => false,
             Mode::Replicate if !self.tail.remembers(next) => {
                 self.set_mode(to, Mode::CatchUp { reading: false })
             }
             Mode::Replicate => self.send_tail(to),
-            Mode::CatchUp { reading: false } => self.send_catch_up(to),
         }
     }
 
@@ -185,7 +185,7 @@ impl Raft {
             return false;
         };
         let next = progress.next_index;
-        if self.tail.remembers(next) {
+        if next > self.tail.last().index || self.tail.remembers(next) {
             return progress.is_idle() && self.set_mode(to, Mode::Replicate);
         }
         let (Some(room), Some(session)) = (progress.room(window), progress.session) else {

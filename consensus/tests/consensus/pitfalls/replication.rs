@@ -361,6 +361,16 @@ fn p47_catch_up_joins_the_tail_and_both_never_run_at_once() {
 }
 
 #[test]
+fn p47_catch_up_ends_though_no_entry_follows_and_the_row_stands() {
+    let mut cluster = lagging();
+    cluster.raft_mut(node(1)).shrink();
+    cluster.restart(3);
+    cluster.run_for(1_000);
+    assert_eq!(cluster.log(3), cluster.log(1));
+    assert!(cluster.raft(1).standing_row(node(3)).is_some());
+}
+
+#[test]
 fn p47_a_chunk_that_comes_late_is_not_sent() {
     let mut cluster = lagging();
     cluster.restart(3);

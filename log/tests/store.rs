@@ -629,6 +629,25 @@ fn an_index_has_its_offset_in_memory_and_the_nearest_points_behind_it() {
 }
 
 #[test]
+fn what_follows_an_index_is_known_to_a_point_of_its_file() {
+    let (disk, mut node) = new_node_with(small_files());
+    for _ in 0..60 {
+        node.append_sized(GROUP, 1, 10_000);
+        node.settle();
+    }
+    node.commit_and_seal(GROUP);
+    drop(node);
+    let (mut node, _) = open_disk(&disk);
+    node.append_sized(GROUP, 1, 10_000);
+    let from = |index, max| node.store.bytes_from(GROUP, LogIndex(index), max).unwrap();
+    for index in 1..=61 {
+        let (told, exact) = (from(index, u64::MAX), (62 - index) * 10_000);
+        assert!((exact..exact + 80_000).contains(&told), "{index}: {told}");
+    }
+    assert_eq!(from(1, 50_000), 50_000);
+}
+
+#[test]
 fn retention_lets_go_of_the_oldest_files() {
     let (disk, mut node) = new_node();
     node.store.configure_group(GROUP, small_files()).unwrap();

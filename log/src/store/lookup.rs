@@ -150,6 +150,26 @@ impl<S: Storage> Store<S> {
         }))
     }
 
+    /// About how many bytes the entries from `index` on have, but no more than `max`. All that is not durable counts,
+    /// and so may what lies in a file up to a point of its index before that entry.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError::UnknownGroup`] or [`ReadError::Failed`].
+    pub fn bytes_from(&self, group: GroupId, index: LogIndex, max: u64) -> Result<u64, ReadError> {
+        let state = self.readable(group)?;
+        let mut bytes = u64::try_from(state.unsynced_bytes).unwrap_or(max);
+        for segment in state.segments.iter().rev() {
+            if segment.last() < index || bytes >= max {
+                break;
+            }
+            let frames = segment.first_frame..segment.written_end;
+            let start = segment.points.around(index, frames).start;
+            bytes += segment.written_end.saturating_sub(start);
+        }
+        Ok(bytes.min(max))
+    }
+
     /// The largest term at or below `term` in the log, and the offset at which it ends (KIP-279). If
     /// the log begins later, `term` and where the first known one begins; nothing if none is known.
     ///

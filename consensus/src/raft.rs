@@ -571,6 +571,27 @@ impl Raft {
         self.next_append_bytes(self.progress_of(peer)?)
     }
 
+    /// Whether `peer` is sent entries as they come: it is known where its log ends, and nothing has to be
+    /// read for it. False unless leading.
+    pub fn is_replicating(&self, peer: NodeId) -> bool {
+        self.progress_of(peer)
+            .is_some_and(|progress| progress.mode == Mode::Replicate)
+    }
+
+    /// Whether `peer` has answered within the longest election timeout, as far as this leader
+    /// [was told](Raft::confirm_again). False unless leading.
+    pub fn has_heard(&self, now: Duration, peer: NodeId) -> bool {
+        self.progress_of(peer)
+            .is_some_and(|progress| now < progress.contact + self.config.election_timeout_max)
+    }
+
+    /// The first entry that `peer` is known to lack, and that is not on its way; `None` unless leading.
+    pub fn first_unsent(&self, peer: NodeId) -> Option<LogIndex> {
+        let progress = self.progress_of(peer)?;
+        let is_known = !matches!(progress.mode, Mode::Probe { .. });
+        Some(progress.next_index).filter(|&next| is_known && next <= self.tail.last().index)
+    }
+
     /// Appends with entries on their way to `peer`, sent and not yet synced there; 0 unless
     /// leading.
     pub fn in_flight_appends(&self, peer: NodeId) -> usize {

@@ -44,7 +44,7 @@ use crate::counters::{ShardCounters, ShardGauges, ShardReport, count};
 use crate::io::{Input, Now, Output, Turn};
 use crate::memory::scarce;
 use crate::ops::{GroupConfig, GroupId, OpId, OpQueue, ReplicaStatus};
-use crate::partition::{Backlogs, Effects, Env, Origin, Partition, Restored};
+use crate::partition::{Backlogs, Effects, Env, Hearing, Origin, Partition, Restored};
 use crate::producer_state::ProducerCount;
 use crate::service::{Service, ServiceOutput};
 use crate::wall_clock::WallClock;
@@ -95,6 +95,8 @@ pub struct Shard<S: Storage, V: Service> {
     led: BTreeSet<GroupId>,
     timeouts: Timeouts,
     lateness: Lateness,
+    /// When the last turn began.
+    turned_at: Duration,
     links: Links,
     windows: Windows,
     backlogs: Backlogs,
@@ -144,6 +146,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
         let now = wall_clock.look(now);
         let mut shard = Shard {
             links: Links::new(&config),
+            turned_at: now.monotonic,
             windows: Windows::new(config.peer_window_bytes),
             backlogs: Backlogs::new(config.backlog_bytes),
             config,
@@ -213,6 +216,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             };
         }
         let now = self.wall_clock.look(now);
+        self.turned_at = now.monotonic;
         self.lateness.begin_turn(now.monotonic, &self.config.timing);
         self.take_events(now);
         self.store.shrink_cache(scarce(self.pool.budget()));
@@ -337,6 +341,14 @@ impl<S: Storage, V: Service> Shard<S, V> {
             input_bytes: count(self.input_bytes),
             retention_suspended: self.wall_clock.is_doubted().into(),
         }
+    }
+
+    /// Answers a question that depends on who is heard by a group's leader.
+    fn by_hearing(&self, group: GroupId, ask: impl FnOnce(Hearing<'_>) -> bool) -> bool {
+        ask(Hearing {
+            now: self.turned_at,
+            stands_at: &|peer, term| self.links.stands_at(peer, group, term),
+        })
     }
 
     fn next_deadline(&self, now: Duration, service_due: Option<Duration>) -> Option<Duration> {
@@ -639,6 +651,7 @@ impl<S: Storage, V: Service> Shard<S, V> {
             let (at, state) = service.snapshot(group)?;
             Some((at, Buffer::from(state)))
         };
+        let stands_at = |peer, term| self.links.stands_at(peer, group, term);
         let mut env = Env {
             now,
             is_wall_doubted: self.wall_clock.is_doubted(),
@@ -650,6 +663,10 @@ impl<S: Storage, V: Service> Shard<S, V> {
             windows: &mut self.windows,
             backlogs: &self.backlogs,
             lateness: &self.lateness,
+            hearing: Hearing {
+                now: now.monotonic,
+                stands_at: &stands_at,
+            },
             owner_state: &owner_state,
         };
         act(partition, &mut env);

@@ -6,7 +6,7 @@
 //!
 //! Those who wait are served by self-clocked fair queueing: each is due when it would be through if
 //! all shared the link evenly. A new leader's no-op passes hundreds of groups that catch up by the
-//! megabyte, and none of these waits for ever.
+//! megabyte, and none of these waits for ever. Groups say what their appends count for (`partition/send.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,19 +51,23 @@ impl Windows {
         self.by_peer.entry(peer).or_default().hold(group, bytes);
     }
 
-    /// Whether `group` may send an append of so many bytes now. If not it waits, in the place that it
-    /// has if it has one, until [`Windows::take_next`] names it.
-    pub(crate) fn ask(&mut self, peer: NodeId, group: GroupId, bytes: u64) -> bool {
+    /// Whether an append of any size may be sent now.
+    pub(crate) fn is_open(&self, peer: NodeId) -> bool {
+        let window = self.by_peer.get(&peer);
+        window.is_none_or(|window| window.bytes < self.bytes_max && window.queue.is_empty())
+    }
+
+    /// `group` waits with an append that counts for so many bytes, until [`Windows::take_next`] names it.
+    /// If it has a place already it keeps the better one.
+    pub(crate) fn line_up(&mut self, peer: NodeId, group: GroupId, bytes: u64) {
         let window = self.by_peer.entry(peer).or_default();
-        if window.bytes < self.bytes_max && window.queue.is_empty() {
-            return true;
-        }
-        window.due.entry(group).or_insert_with(|| {
-            let due = window.clock + bytes;
+        let due = window.clock + bytes;
+        let place = window.due.entry(group).or_insert(u64::MAX);
+        if due < *place {
+            window.queue.remove(&(*place, group));
             window.queue.insert((due, group));
-            due
-        });
-        false
+            *place = due;
+        }
     }
 
     /// Whether somebody waits for whom there is room.
@@ -134,11 +138,12 @@ mod tests {
     #[test]
     fn an_append_of_any_size_goes_while_a_byte_is_left() {
         let mut windows = full();
-        assert!(windows.ask(NodeId(3), GroupId(1), 1), "another peer");
+        assert!(windows.is_open(NodeId(3)), "another peer");
         windows.hold(PEER, HOLDER, 99);
-        assert!(windows.ask(PEER, GroupId(1), 1_000));
+        assert!(windows.is_open(PEER));
         windows.hold(PEER, GroupId(1), 1);
-        assert!(!windows.ask(PEER, GroupId(1), 1));
+        assert!(!windows.is_open(PEER));
+        windows.line_up(PEER, GroupId(1), 1);
         assert!(!windows.has_next());
         assert_eq!(windows.take_next(), None);
     }
@@ -147,20 +152,32 @@ mod tests {
     fn small_appends_pass_a_large_one_until_they_have_had_as_much() {
         let mut windows = full();
         let (large, small) = (GroupId(1), GroupId(2));
-        assert!(!windows.ask(PEER, large, 35));
+        windows.line_up(PEER, large, 35);
         windows.forget(HOLDER);
         let served = [(); 4].map(|()| {
-            assert!(!windows.ask(PEER, large, 35), "it keeps its place");
-            assert!(!windows.ask(PEER, small, 10), "others wait");
+            assert!(!windows.is_open(PEER), "others wait");
+            windows.line_up(PEER, large, 35);
+            windows.line_up(PEER, small, 10);
             windows.take_next().unwrap().0
         });
         assert_eq!(served, [small, small, small, large]);
     }
 
     #[test]
+    fn who_counts_for_less_than_before_moves_up_and_is_served_once() {
+        let mut windows = full();
+        for (group, bytes) in [(1, 20), (2, 30), (2, 10)] {
+            windows.line_up(PEER, GroupId(group), bytes);
+        }
+        windows.forget(HOLDER);
+        let served = std::iter::from_fn(|| windows.take_next());
+        assert!(served.map(|(group, _)| group.0).eq([2, 1]));
+    }
+
+    #[test]
     fn who_is_forgotten_neither_holds_nor_waits() {
         let mut windows = full();
-        assert!(!windows.ask(PEER, HOLDER, 1));
+        windows.line_up(PEER, HOLDER, 1);
         windows.forget(HOLDER);
         assert_eq!((windows.bytes(), windows.take_next()), (0, None));
     }

@@ -13,6 +13,7 @@ mod beats;
 mod candidacy;
 mod dormant;
 mod events;
+mod followers;
 mod operate;
 mod pending;
 mod preferred;
@@ -51,6 +52,7 @@ use crate::windows::Windows;
 pub(crate) use backlog::Backlogs;
 pub(crate) use beats::{KeptId, KeptPlace};
 pub(crate) use candidacy::Urgency;
+pub(crate) use followers::Hearing;
 pub(crate) use restore::Restored;
 pub use restore::condense;
 pub use state::{GroupState, GroupStateError};
@@ -94,6 +96,7 @@ pub(crate) struct Env<'a, S: Storage> {
     pub(crate) windows: &'a mut Windows,
     pub(crate) backlogs: &'a Backlogs,
     pub(crate) lateness: &'a Lateness,
+    pub(crate) hearing: Hearing<'a>,
     /// The state of a group's owner and the last entry that it includes, if it keeps any.
     pub(crate) owner_state: &'a dyn Fn(GroupId) -> Option<(LogIndex, Buffer)>,
 }

@@ -15,6 +15,13 @@ use super::{Env, Partition, PeerSend};
 use crate::peer::Section;
 use crate::positions;
 
+/// A group whose clients wait for a follower gets as much of its link as so many others together. With thousands that
+/// catch up, an even share would keep those clients waiting until all have.
+const AWAITED_SHARES: u64 = 1_024;
+
+/// For a smaller append it is not worth asking the log how much there is.
+const LOOKUP_BYTES_MIN: u64 = 256 << 10;
+
 /// A message whose entries are still being read.
 #[derive(Debug)]
 struct Unsent {
@@ -78,10 +85,47 @@ impl Partition {
                     env.effects.counters.waits_for_round += 1;
                     return;
                 }
-                Some(bytes) if env.windows.ask(to, self.group, bytes) => self.allow(env, to, bytes),
-                _ => return,
+                Some(bytes) if env.windows.is_open(to) => self.allow(env, to, bytes),
+                Some(bytes) => {
+                    let cost = self.cost_in_line(env, to, bytes);
+                    return env.windows.line_up(to, self.group, cost);
+                }
+                None => return,
             }
         }
+    }
+
+    /// What an append of up to so many bytes counts for among those that wait.
+    fn cost_in_line<S: Storage>(&self, env: &Env<'_, S>, to: NodeId, bytes: u64) -> u64 {
+        let bytes = self.cost_of_catching_up(env, to, bytes).unwrap_or(bytes);
+        match self.pending.waiting.wants_commit() && self.needs(env.hearing, to) {
+            true => bytes.div_ceil(AWAITED_SHARES),
+            false => bytes,
+        }
+    }
+
+    /// Of what has to be read consensus does not know the size, and asks for the most. Nothing if the append is small,
+    /// or `to` keeps up.
+    fn cost_of_catching_up<S: Storage>(
+        &self,
+        env: &Env<'_, S>,
+        to: NodeId,
+        bytes: u64,
+    ) -> Option<u64> {
+        let next = self
+            .raft
+            .first_unsent(to)
+            .filter(|_| bytes >= LOOKUP_BYTES_MIN)?;
+        if next > self.raft.commit_index() && self.raft.is_replicating(to) {
+            return None;
+        }
+        let lacking = env
+            .store
+            .bytes_from(self.group, positions::index_to_log(next), bytes)
+            .ok()?;
+        // The window's clock stands still among those that are due alike, and nobody could pass them.
+        let mut chance = fastrand::Rng::with_seed(self.group.0.rotate_left(32) ^ next.0);
+        Some(lacking / 2 + chance.u64(..=lacking))
     }
 
     fn allow<S: Storage>(&mut self, env: &mut Env<'_, S>, to: NodeId, bytes: u64) {

@@ -122,6 +122,13 @@ impl Waiting {
         !self.offsets.is_empty() || !self.indexes.is_empty()
     }
 
+    /// Whether anybody who has asked waits for a certain commit.
+    pub(super) fn wants_commit(&self) -> bool {
+        self.uncommitted.iter().any(|it| it.origin.is_some())
+            || !self.duplicates.is_empty()
+            || !self.barriers.is_empty()
+    }
+
     /// `outcome` is the answer once everything up to `last` is committed.
     pub(super) fn await_commit(
         &mut self,

@@ -7,7 +7,8 @@
 //! So there are lines. Replicas that were found on the disk stand in one before they campaign (`partition/dormant.rs`).
 //! Any other asks for pre-votes when it likes, and lines up with the one that completes a quorum (`partition/candidacy.rs`): who
 //! gets too few takes nobody's place. Each voter has a line of its own, so one whose disk stands still holds up only
-//! those who need it. Whoever hears of a leader meanwhile has no need of its turn.
+//! those who need it. Whoever hears of a leader meanwhile has no need of its turn, and a winner
+//! gives it up when all that is left is a follower's catching up, which [windows](crate::windows) bound.
 //!
 //! Where nodes are far apart, most of a turn is waiting that costs nothing, and more go at a time ([`Window`]).
 
@@ -230,7 +231,8 @@ impl<S: Storage, V: Service> Shard<S, V> {
                     }
                     false
                 }
-                partition => partition.is_some(),
+                Some(it) => !self.by_hearing(turn.group, |by| it.waits_for_catching_up(by)),
+                None => false,
             });
         // Waits for a processor look like distance, but here more at a time would delay those in use.
         if self.lateness.is_late(now) {

@@ -437,7 +437,11 @@ impl Cluster {
     }
 
     pub(super) fn status(&self, number: u32) -> ReplicaStatus {
-        let status = self.nodes[&NodeId(number)].shard.status(GROUP);
+        self.status_of(number, GROUP)
+    }
+
+    pub(super) fn status_of(&self, number: u32, group: GroupId) -> ReplicaStatus {
+        let status = self.nodes[&NodeId(number)].shard.status(group);
         status.expect("the group is here")
     }
 

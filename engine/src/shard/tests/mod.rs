@@ -3,6 +3,7 @@
 
 mod awaited;
 mod backlog;
+mod behind;
 mod cluster;
 mod counters;
 mod failover;

@@ -83,6 +83,8 @@ pub struct ShardGauges {
     pub replicas: u64,
     /// Those of them that lead.
     pub leaders: u64,
+    /// Those that lead, and have a follower that is not heard or has to catch up.
+    pub under_replicated: u64,
     /// Those that have contradicted their leader or themselves, and take part no more.
     pub frozen: u64,
     /// Groups of whose entries some are damaged.

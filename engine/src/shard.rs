@@ -331,9 +331,12 @@ impl<S: Storage, V: Service> Shard<S, V> {
             count(partitions.filter(|partition| is(partition)).count())
         };
         let in_flight = self.partitions.values().map(|it| it.appends_in_flight());
+        let under_replicated = (self.partitions.iter())
+            .filter(|&(&group, it)| self.by_hearing(group, |by| it.is_under_replicated(by)));
         ShardGauges {
             replicas: count(self.partitions.len()),
             leaders: of(Partition::is_leader),
+            under_replicated: count(under_replicated.count()),
             frozen: of(Partition::is_frozen),
             quarantined: count(self.store.quarantined()),
             appends_in_flight: count(in_flight.sum()),

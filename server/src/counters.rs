@@ -85,6 +85,9 @@ node_counters! {
     gauge replicas;
     /// Replicas that lead.
     gauge leaders;
+    /// Replicas that lead, and have a follower that is not heard or has to catch up, as the slower one often
+    /// has at full load. Stop a node only while this is 0 on all.
+    gauge under_replicated;
     /// Elections begun by replicas here.
     counter elections;
     /// Leaderships begun by replicas here.
@@ -320,6 +323,7 @@ impl NodeCounters {
     fn add_gauges(&mut self, gauges: ShardGauges) {
         self.replicas += gauges.replicas;
         self.leaders += gauges.leaders;
+        self.under_replicated += gauges.under_replicated;
         self.frozen += gauges.frozen;
         self.quarantined += gauges.quarantined;
         self.appends_in_flight += gauges.appends_in_flight;

@@ -15,6 +15,12 @@ pub(crate) struct Hearing<'a> {
 }
 
 impl Partition {
+    /// Whether it leads, and a follower is not heard or has to catch up.
+    pub(crate) fn is_under_replicated(&self, hearing: Hearing<'_>) -> bool {
+        let lags = |it| !self.keeps_up(hearing, it) || self.is_owed_commits(it);
+        self.is_leader() && self.followers().any(lags)
+    }
+
     /// Whether it has won, and its first commit only waits for a follower to catch up. That may take any time.
     pub(crate) fn waits_for_catching_up(&self, hearing: Hearing<'_>) -> bool {
         let is_of_this_term = |index| self.raft.term_at(index) == Some(self.raft.term());
@@ -34,6 +40,16 @@ impl Partition {
         self.raft.is_replicating(follower)
             && (self.raft.has_heard(hearing.now, follower)
                 || (hearing.stands_at)(follower, self.raft.term()))
+    }
+
+    /// Whether it has not been sent all that is committed, and not just for being [spare](super::spare).
+    fn is_owed_commits(&self, follower: NodeId) -> bool {
+        let (unsent, wanted) = (
+            self.raft.first_unsent(follower),
+            self.raft.allowance_wanted(follower),
+        );
+        unsent.is_some_and(|it| it <= self.raft.commit_index())
+            && !wanted.is_some_and(|bytes| self.waits_for_round(follower, bytes))
     }
 
     fn followers(&self) -> impl Iterator<Item = NodeId> {

@@ -273,7 +273,8 @@ impl World {
         self.read_replicas()?;
         self.judge_history()?;
         self.oracle.judge_searches()?;
-        self.await_mending()
+        self.await_mending()?;
+        self.await_full_replication()
     }
 
     fn come_to_rest(&mut self) -> Result<(), Violation> {

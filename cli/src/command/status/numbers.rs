@@ -36,6 +36,7 @@ const ROWS: &[Row] = &[
         format!("{mean}, {}", count(c, "entries_per_append_max"))
     }),
     ("replicas, leading", |c| counts(c, &["replicas", "leaders"])),
+    ("under-replicated", |c| count(c, "under_replicated")),
     ("elections, leaderships begun", |c| {
         counts(c, &["elections", "leaderships"])
     }),

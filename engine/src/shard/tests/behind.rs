@@ -55,6 +55,10 @@ fn caught_up_percent(cluster: &Cluster) -> u64 {
     100 * cluster.report(3).log.written_bytes / ((ALL - 1) * VALUES * count(VALUE_BYTES))
 }
 
+fn under_replicated(cluster: &Cluster) -> u64 {
+    cluster.report(1).gauges.under_replicated
+}
+
 #[test]
 fn leaders_that_wait_for_a_follower_to_catch_up_keep_nobody_from_electing() {
     let mut cluster = returned();
@@ -109,6 +113,42 @@ fn producers_that_do_without_the_follower_change_no_order() {
         caught_up_percent(&cluster)
     };
     assert_eq!(progress(true), progress(false));
+}
+
+#[test]
+fn partitions_are_under_replicated_until_all_followers_have_caught_up() {
+    let mut cluster = returned();
+    cluster.run(SECOND);
+    assert_eq!(under_replicated(&cluster), ALL);
+    cluster.drop_supplies(false);
+    cluster.run_until(|it| under_replicated(it) == 0);
+    assert!(caught_up_percent(&cluster) >= 100);
+    cluster.run(5 * SECOND);
+    assert_eq!(under_replicated(&cluster), 0, "idle");
+    cluster.cut(2);
+    cluster.run(2 * SECOND);
+    assert_eq!(under_replicated(&cluster), ALL + 1);
+}
+
+#[test]
+fn so_they_are_where_the_link_has_outlived_the_silence() {
+    let mut cluster = left_behind(Cluster::cut);
+    cluster.mend(3);
+    cluster.run_until(|it| under_replicated(it) == 0);
+    let percent = caught_up_percent(&cluster);
+    assert!(percent > 80, "all but a window: {percent}");
+}
+
+#[test]
+fn a_follower_that_waits_for_the_next_round_is_not_behind() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    let before = cluster.report(1).partitions.waits_for_round;
+    for _ in 0..3 {
+        cluster.submit(1, produce("a"));
+        assert_eq!(under_replicated(&cluster), 0);
+    }
+    assert!(cluster.report(1).partitions.waits_for_round > before);
 }
 
 #[test]

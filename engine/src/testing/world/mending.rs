@@ -32,6 +32,25 @@ impl World {
         })
     }
 
+    /// Replicas that have everything are known to their leaders as such. Else operators would wait for them in
+    /// vain, and their groups never be idle.
+    pub(super) fn await_full_replication(&mut self) -> Result<(), Violation> {
+        let votes = |node| stores(node).all(|store| !store.has_lost_promises());
+        if self.may_stop() || !self.nodes.values().all(|it| is_whole(it) && votes(it)) {
+            return Ok(());
+        }
+        if !self.is_fully_replicated() {
+            self.run_until(self.now + self.plan.patience, World::is_fully_replicated)?;
+        }
+        let rule = "L1 no partition stays under-replicated";
+        demand(self.is_fully_replicated(), rule, || self.describe_unrest())
+    }
+
+    fn is_fully_replicated(&self) -> bool {
+        let mut shards = self.nodes.values().flat_map(|node| &node.shards);
+        shards.all(|it| it.shard.report().gauges.under_replicated == 0)
+    }
+
     fn is_mended(&self) -> bool {
         let waiting = self
             .nodes

@@ -88,7 +88,7 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=5, help="of each build [5]")
     parser.add_argument("--megabytes", type=int, default=2_000, help="that the thousand partitions get [2000]")
     parser.add_argument("--rate", type=int, default=80, help="in MB/s, at which they do; two nodes must take it [80]")
-    parser.add_argument("--dir", type=pathlib.Path, default=".", help="on the disk to use; takes up to ten times as much")
+    parser.add_argument("--dir", type=pathlib.Path, default=".", help="on the disk to use; takes three times as much, and room made ahead")
     options = parser.parse_args()
     if min(options.runs, options.megabytes, options.rate) <= 0 or not options.dir.is_dir():
         parser.error("numbers are above 0, and --dir is a folder")

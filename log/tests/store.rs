@@ -642,7 +642,9 @@ fn what_follows_an_index_is_known_to_a_point_of_its_file() {
     let from = |index, max| node.store.bytes_from(GROUP, LogIndex(index), max).unwrap();
     for index in 1..=61 {
         let (told, exact) = (from(index, u64::MAX), (62 - index) * 10_000);
-        assert!((exact..exact + 80_000).contains(&told), "{index}: {told}");
+        // Headers come on top, and less than one more entry: each is large enough for a point.
+        let most = exact + exact / 25 + 5_000;
+        assert!((exact..most).contains(&told), "{index}: {told}");
     }
     assert_eq!(from(1, 50_000), 50_000);
 }
